@@ -34,18 +34,15 @@ use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::moves::key_mover::KeyMover;
 use crate::actors::replication::anti_entropy::AntiEntropy;
-use crate::actors::replication::evictor::Evictor;
 use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::RetiredPartitions;
-use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::Quorums;
-use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, StoredLifecycle};
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper};
@@ -161,16 +158,13 @@ struct Node {
     directory: Option<DataDirectory>,
     shared: Shared,
     lifecycle: Addr<Lifecycle>,
-    handovers: Addr<HandoverKeeper>,
     transfer_source: Addr<TransferSource>,
     entropy: Addr<AntiEntropy>,
     reaper: Addr<Reaper>,
     remover: Addr<Remover>,
-    mover: Option<Addr<KeyMover>>,
-    terms: Addr<TermKeeper>,
-    /// It has a thread of normal priority, since a holder may wait for it.
+    mover: Addr<KeyMover>,
+
     puller: Addr<KeyPuller>,
-    evictor: Addr<Evictor>,
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
     readiness: Addr<ReadinessKeeper>,
@@ -226,14 +220,13 @@ impl Node {
             keys: KeyNames::shown_if(config.log_keys),
             control: control.clone(),
         };
-        shared.shard = shard::start(machine, config, &*engine, &shared)?;
-        let (lifecycle, handovers) =
-            shared.start_membership(&control, config, me, past, standing, exit);
+        shared.shard = Some(shard::start(machine, config, &*engine, &shared)?);
+        let lifecycle = shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
         let handoff = shared.start_handoff(&background, &lifecycle);
 
-        let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
+        let (reaper, remover) = shared.start_removals(config, directory.as_ref());
         let retired_partitions = shared.start_custodian(&background, config, &*engine)?;
         let sites = sites::start(&shared, &control, &lifecycle, &reaper);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
@@ -241,7 +234,6 @@ impl Node {
             cluster_query: shared.start_queries(handoff, retired_partitions.clone()),
             presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
-            terms: shared.start_terms(&background, &lifecycle, &sites.keeper),
             mover: shared.start_mover(&lifecycle),
             entropy: shared.start(&background, "anti_entropy", AntiEntropy::new),
             puller: shared.start(&ActorThread::spawn(), "strong", KeyPuller::new),
@@ -249,10 +241,8 @@ impl Node {
             directory,
             shared,
             lifecycle,
-            handovers,
             reaper,
             remover,
-            evictor,
             retired_partitions,
             readiness,
             refused,

@@ -30,7 +30,6 @@ for stage in ${stages:?tests/gate.sh has no line that lists its stages} pages; d
 	define "full-$stage" 120 test-full "STAGES=$stage"
 done
 define simulate 40 simulate MINUTES=10
-define simulate-huge-keys 30 simulate MINUTES=3 TEST=new_seeds_of_huge_keys
 latest=$(sed -n 's/^\tquorate-[0-9.]*) get_release "$1" \([0-9a-f]*\) ;;$/\1/p' tests/tools.sh | tail -n 1)
 define mutants 480 mutants "SINCE=${latest:?tests/tools.sh names no release}"
 # Only these steps run again after a page has changed. The clients and the packages run the commands of their pages.

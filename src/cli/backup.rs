@@ -61,9 +61,9 @@ pub(super) struct Args {
     /// The time between two rounds, at most 30s
     #[arg(long, value_name = "TIME", value_parser = follow::pace, default_value = "5s", requires = "follow")]
     every: Duration,
-    /// Follow the keys under cache rules too
-    #[arg(long, requires = "follow")]
-    with_caches: bool,
+    /// Has no effect, since the keys of caches are always followed
+    #[arg(long = "with-caches", requires = "follow", hide = true)]
+    _with_caches: bool,
     /// Show which times a following backup covers; exit with 1 if it is behind
     #[arg(long, conflicts_with_all = ["follow", "without"])]
     status: bool,

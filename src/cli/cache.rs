@@ -9,16 +9,14 @@ use super::confirm::{confirm, confirm_reversible};
 use super::failure::CliError;
 use super::prefix;
 use super::rules::{RuleArgs, UNCHANGED, prefix_of, siblings};
-use super::usage::{PREFIX_HINT, name_behind};
+use super::usage::PREFIX_HINT;
 use crate::config::ByteSize;
-use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::key::further_databases;
-use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
+use crate::dynamo::usage::CacheRefusal;
+use crate::terminal::{Streams, cell, flag, list, number, table, with_head};
 use crate::text::{bytes, counted};
 
 const PATH: &str = "/cluster/cache";
-const LEAVES_BACKUP: &str = "a following backup stops recording the keys of this cache, so quorate undo \
-    cannot bring them back, unless the backup runs with --with-caches";
 
 /// The subcommands of `quorate cache`.
 #[derive(Debug, clap::Subcommand)]
@@ -100,7 +98,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
         .get("cache")
         .filter(|it| !it.is_null() && flag(&answer, "changed"));
     if let Some(cache) = cache {
-        announce_eviction(&prefix, cache, leaves_backup(&wanted), &common, streams)?;
+        announce_eviction(&prefix, cache, &common, streams)?;
         if number(cache, "keys") == 0 {
             writeln!(streams.stderr, "{PREFIX_HINT}")?;
         }
@@ -157,23 +155,15 @@ fn announce_strength(
 pub(super) fn announce_eviction(
     prefix: &str,
     cache: &Value,
-    leaves_backup: bool,
+
     common: &RuleArgs,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
     writeln!(streams.stderr, "{}", forecast(cache))?;
-    if leaves_backup {
-        writeln!(streams.stderr, "{LEAVES_BACKUP}")?;
-    }
     match question(prefix, cache).filter(|_| common.asks()) {
         Some(question) => confirm(&question, UNCHANGED, streams),
         None => Ok(()),
     }
-}
-
-/// Whether a following backup leaves out the keys of this rule.
-fn leaves_backup(rule: &Value) -> bool {
-    number(rule, "size") > 0 && !flag(rule, "only_expiring")
 }
 
 /// The question that the user must confirm before the rule of `prefix` is changed, if any. A script needs `--yes` only
@@ -215,15 +205,10 @@ fn forecast(cache: &Value) -> String {
         ),
         (excess, false) => format!("about {} will be evicted", bytes(excess)),
     };
-    let reason = match cache.get("share_bytes").and_then(Value::as_u64) {
-        _ if flag(cache, "would_refuse") => {
-            ". Its permanent keys alone fill its size, so it will refuse writes".to_owned()
-        }
-        Some(share) if held <= number(cache, "size") => format!(
-            ". Each node keeps the keys that it decides within its share of the size, and one has more than its {}",
-            bytes(share)
-        ),
-        Some(_) | None => String::new(),
+    let reason = if flag(cache, "would_refuse") {
+        ". Its permanent keys alone fill its size, so it will refuse writes"
+    } else {
+        ""
     };
     format!(
         "the cache \"{prefix}\" covers {keys} with {}: {evicted}{reason}{doubt}",
@@ -277,13 +262,12 @@ fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
             figure("size").map_or_else(|| "none".to_owned(), bytes),
             held("bytes", bytes),
             held("keys", |keys| keys.to_string()),
-            held("tombstone_bytes", bytes),
             evicts(rule).to_owned(),
         ]
     };
     let (rules, head) = (
         list(answer, "rules"),
-        ["PREFIX", "SIZE", "USED", "KEYS", "TOMBSTONES", "EVICTS"],
+        ["PREFIX", "SIZE", "USED", "KEYS", "EVICTS"],
     );
     table(streams.data, &with_head(&head, rules.iter().map(row)))?;
     for rule in rules {
@@ -298,10 +282,7 @@ fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
             writeln!(streams.data, "{node} refuses writes to \"{prefix}\": {why}")?;
         }
     }
-    if let silent @ [_, ..] = list(answer, "silent") {
-        writeln!(streams.data, "no answer from {}", joined(silent, ", "))?;
-    }
-    name_behind(answer, streams)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,9 +4,7 @@
 
 mod live_commands;
 mod node_user;
-mod queue_rules;
 mod redis_move;
-mod strong_rules;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -121,13 +119,11 @@ async fn check_redis(url: &str, args: &Args) -> Result<Diagnosis, CliError> {
             .await
             .map_err(redis.failed())?;
     }
-    let queues = live.as_mut().map(|it| std::mem::take(&mut it.queues));
-    let mut queues = queues.unwrap_or_default();
     let found = tokio::select! {
-        found = survey(&redis, args.all_keys, |database, key, of| queues.take_key(database, key, of)) => found.map_err(redis.failed())?,
+        found = survey(&redis, args.all_keys) => found.map_err(redis.failed())?,
         _ = interrupt.recv() => return Err(CliError::Interrupted),
     };
-    let (notices, checks) = redis_move::judge(&found, live.as_ref(), &queues);
+    let (notices, checks) = redis_move::judge(&found, live.as_ref());
     Ok(Diagnosis {
         notices,
         checks,

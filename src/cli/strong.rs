@@ -13,8 +13,8 @@ use super::rules::{RuleArgs, STRONG_PATH, UNCHANGED, prefix_of, siblings};
 use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
 use crate::text::{counted, quoted};
 
-const TWO_REPLICAS: &str = "warning: each key has 2 replicas, so a strong key is unavailable while either of its \
-    owners is away. With 3 replicas, one may fail";
+const TWO_REPLICAS: &str = "warning: the cluster keeps 2 replicas, so strong keys are unavailable while either voter of the \
+   shard is away. With 3 replicas, one may fail";
 
 const QUEUES_END: &str = "Without the rule, blocking commands and streams are refused, which ends most workers, and a \
     failure can lose or double the elements of a list. The data stays";
@@ -112,7 +112,7 @@ fn announce_rule(
         let effect = if cache == prefix {
             "is replaced by the strong rule, so its keys are no longer evicted"
         } else {
-            "has a longer prefix, so its keys stay ordinary and may be evicted"
+            "has a longer prefix, so its keys stay cached and may be evicted"
         };
         let cache = printable(cache);
         writeln!(streams.stderr, "the cache rule for \"{cache}\" {effect}")?;
@@ -162,7 +162,7 @@ fn announce_removal(
             streams.stderr,
             "the keys become part of a cache, and may then be evicted"
         )?;
-        announce_eviction(prefix, cache, false, common, streams)?;
+        announce_eviction(prefix, cache, common, streams)?;
     }
     Ok(())
 }
@@ -203,7 +203,7 @@ fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         };
         vec![cell(rule.get("prefix")), state, caches]
     };
-    let head = ["PREFIX", "STATE", "EXCEPT THE CACHES"];
+    let head = ["PREFIX", "STATE", "CACHES"];
     table(streams.data, &with_head(&head, rules.iter().map(row)))?;
     for warning in rules
         .iter()

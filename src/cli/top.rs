@@ -82,7 +82,7 @@ fn waits(entry: &Value) -> String {
     let Some(waits) = entry.get("waits").filter(|it| it.is_object()) else {
         return cell(None);
     };
-    let parts = ["admission", "lock", "deciding_owner", "replicas"].into_iter();
+    let parts = ["admission", "deciding_owner", "replicas"].into_iter();
     let parts = parts.map(|part| (part, number(waits, &format!("{part}_us"))));
     let long = parts.filter(|(_, micros)| 10 * micros >= number(entry, "took_us"));
     let long = long.map(|(part, micros)| format!("{} {}", part.replace('_', " "), millis(micros)));

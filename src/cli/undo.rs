@@ -122,8 +122,7 @@ async fn carry_out(
             "cannot save to {shown_path}: {why}; {UNCHANGED}. Name a new file with --save"
         ))
     })?;
-    let has_strong_keys = wanted.with_strong && !wanted.cluster.strengths.is_empty();
-    let flag = if has_strong_keys {
+    let flag = if wanted.with_strong {
         " --with-strong"
     } else {
         ""

@@ -63,8 +63,6 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         },
         sentinel_name: sentinel_name(settings.sentinel_name, redis.as_ref())?,
         advertise_redis: redis.map(|redis| redis.advertise.to_string()),
-        redis_strict_order: settings.redis_strict_order.unwrap_or(false),
-        redis_multi_per_key: settings.redis_multi_per_key.unwrap_or(false),
         advertise_site: site.map(|site| site.advertise.to_string()),
         data_dir: settings.data_dir.unwrap_or_else(|| DATA_DIR.into()),
         seeds,

@@ -41,7 +41,6 @@ pub struct ConfigError(String);
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A checked configuration: every relation between its fields holds.
-#[expect(clippy::struct_excessive_bools, reason = "each is a switch of its own")]
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The node's name.
@@ -56,10 +55,6 @@ pub struct Config {
     pub advertise: Addresses,
     /// Where Redis clients reach it, if it serves them.
     pub advertise_redis: Option<String>,
-    /// Whether each command of a Redis connection waits for all earlier ones.
-    pub redis_strict_order: bool,
-    /// Whether a MULTI without WATCH is atomic only for each ordinary key.
-    pub redis_multi_per_key: bool,
     /// The name by which Sentinel clients ask for a node; only with a Redis listener.
     pub sentinel_name: Option<String>,
     /// Where other sites reach it, if it listens for them.

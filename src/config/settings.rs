@@ -46,14 +46,6 @@ pub struct Settings {
     /// port can then read and write the Redis keys
     #[arg(long, env = "QUORATE_REDIS_WITHOUT_TOKENS", value_name = "BOOL", value_parser = BoolishValueParser::new(), num_args = 0..=1, default_missing_value = "true")]
     pub redis_without_tokens: Option<bool>,
-    /// Run the commands of a Redis connection one key after the other, as Redis does; pipelines on many
-    /// keys become much slower
-    #[arg(long, env = "QUORATE_REDIS_STRICT_ORDER", value_name = "BOOL", value_parser = BoolishValueParser::new(), num_args = 0..=1, default_missing_value = "true")]
-    pub redis_strict_order: Option<bool>,
-    /// Run a MULTI without WATCH key by key, without locks, unless it uses a strong key. It is then faster, but
-    /// concurrent transactions can mix their writes
-    #[arg(long, env = "QUORATE_REDIS_MULTI_PER_KEY", value_name = "BOOL", value_parser = BoolishValueParser::new(), num_args = 0..=1, default_missing_value = "true")]
-    pub redis_multi_per_key: Option<bool>,
     /// Answer Redis clients in Sentinel mode under this master name, such as mymaster, so that they
     /// fail over without a balancer [default: disabled]
     #[arg(long, env = "QUORATE_SENTINEL_NAME", value_name = "NAME")]
@@ -271,8 +263,6 @@ impl Settings {
             peer: self.peer.or(below.peer),
             redis: self.redis.or(below.redis),
             redis_without_tokens: self.redis_without_tokens.or(below.redis_without_tokens),
-            redis_strict_order: self.redis_strict_order.or(below.redis_strict_order),
-            redis_multi_per_key: self.redis_multi_per_key.or(below.redis_multi_per_key),
             sentinel_name: self.sentinel_name.or(below.sentinel_name),
             site_listen: self.site_listen.or(below.site_listen),
             advertise_site: self.advertise_site.or(below.advertise_site),

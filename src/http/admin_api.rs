@@ -69,8 +69,6 @@ pub fn app(
         .service(resource("/backup/changes", "POST").post(changes::for_backup))
         .service(resource("/backup/states", "POST").post(changes::states_for_backup))
         .service(resource("/backup/entries", "POST").post(backup::entries))
-        .service(resource("/backup/pauses", "POST").post(backup::pause))
-        .service(resource("/backup/pauses/{hold}", "DELETE").delete(backup::end_pause))
         .service(resource("/backup/{hold}", "GET").get(backup::snapshot))
         .service(web::scope("/cluster").configure(cluster::configure))
         .configure(sites::configure)

@@ -364,9 +364,6 @@ impl ClientApi {
             late @ Failure::SitesLate => {
                 ApiError::new(Code::DeadlineExceeded, SITES_LATE, late.applied())
             }
-            locked @ Failure::Locked(_) => {
-                ApiError::new(Code::DeadlineExceeded, LOCKED, locked.applied())
-            }
             Failure::Moved => {
                 Code::NotReady.about("a key is moving between the ring and the shard, or waits for an upgrade; see quorate strong list")
             }
@@ -445,7 +442,6 @@ fn is_of_operation(code: Code) -> bool {
 /// The refusal of a request that involves an expiry.
 const TIME_UNKNOWN: &str = "This request involves an expiry, and too few other nodes confirm this \
     node's clock. Try another node; quorate status shows the clocks";
-const LOCKED: &str = "A Redis script or transaction has kept the key locked; try again";
 const SITES_LATE: &str = "This site has the write, but too few other sites confirmed it in time; \
     see `quorate site status`";
 

@@ -41,14 +41,11 @@ use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::replication::key_puller::AnswerKeyPull;
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
-use crate::actors::replication::remover::{AnswerCompare, AnswerFlush, AnswerUses, KeepUses};
-use crate::actors::replication::term_keeper::{AnswerRelay, AnswerTerms};
+use crate::actors::replication::remover::{AnswerCompare, AnswerFlush, KeepUses};
 use crate::actors::replication::transfer_source::GivePage;
-use crate::actors::ring::handover_keeper::{AnswerHandover, HANDOVER_PATH};
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
 use crate::actors::ring::ring_keeper::{Accept, Predict};
 use crate::actors::store::commit_feed::NOTICES_PATH;
-use crate::actors::store::store_keeper::{AwaitRelease, RELEASE_PATH};
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
 use crate::actors::view::standing::GoingDown;
@@ -58,12 +55,11 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::events::{EVENTS_PATH, KEEP_EVENTS_PATH};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
-use crate::wire::pulls::{HUGE_KEYS_PATH, KEY_PULL_PATH};
-use crate::wire::removal::{CACHES_PATH, COMPARE_PATH, FLUSH_PATH, KEEP_USES_PATH, USES_PATH};
+use crate::wire::pulls::KEY_PULL_PATH;
+use crate::wire::removal::{COMPARE_PATH, FLUSH_PATH, KEEP_USES_PATH};
 use crate::wire::ring::decode_ring;
 use crate::wire::rounds::{COPIES_PATH, LOG_PAGE_PATH};
 use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
-use crate::wire::strong::{RELAY_PATH, TERMS_PATH};
 use crate::wire::top::CLIENTS_PATH;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -125,12 +121,6 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             let name: String = decoded(&body)?;
             reply(SentinelBoard::answer(node.sentinel.as_ref(), &name))
         }
-        RELEASE_PATH => reply(decoded::<AwaitRelease>(&body)?.at(&node.store).await),
-        HANDOVER_PATH => reply(
-            node.handovers
-                .send(AnswerHandover(decoded(&body)?))
-                .await??,
-        ),
         "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {
@@ -154,16 +144,10 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
         KEY_PULL_PATH => or_fault(node.puller.send(AnswerKeyPull(decoded(&body)?)).await?),
-        // A node with a shard takes no part in the terms of older nodes.
-        TERMS_PATH if node.mover.is_none() => {
-            reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?)
-        }
         MOVE_PATH if let Some(mover) = &node.mover => {
             reply(mover.send(AnswerMove(decoded(&body)?)).await?)
         }
-        RELAY_PATH => reply(node.terms.send(AnswerRelay(decoded(&body)?)).await?),
         COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),
-        USES_PATH => reply(node.remover.send(AnswerUses(decoded(&body)?)).await?),
         KEEP_USES_PATH => reply(node.remover.send(KeepUses(decoded(&body)?)).await?),
         FLUSH_PATH => or_fault(node.remover.send(AnswerFlush(decoded(&body)?)).await?),
         _ => answer_query(node, request, &body).await,
@@ -183,7 +167,6 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
         LOG_PAGE_PATH => reply(node.log_page(&decoded(body)?).await?),
         COPIES_PATH => or_fault(node.records.copies(&node.view, decoded(body)?).await),
         PART_PATH => or_fault(node.records.stored_part(decoded(body)?).await),
-        CACHES_PATH => reply(node.boards.caches().reports()),
         USAGE_PATH => {
             let wanted = decoded(body)?;
             let usage = RunQuery(move |query: ClusterQuery| query.own_usage(wanted));
@@ -191,7 +174,6 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
         }
         "/peer/v1/transfers" => reply(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
         "/peer/v1/burden" => reply(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
-        HUGE_KEYS_PATH => reply(queries.send(RunQuery(ClusterQuery::own_huge_keys)).await?),
         "/peer/v1/limit" => {
             let limits = decoded(body)?;
             let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));

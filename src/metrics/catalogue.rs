@@ -84,10 +84,8 @@ catalogue! {
         "Bytes sent to Redis clients";
     REDIS_UNSUPPORTED Counter "quorate_redis_unsupported_writes" []
         "Redis writes that were refused with UNSUPPORTED; redis.unsupported in the status names them";
-    REDIS_SCRIPTS_APART Counter "quorate_redis_scripts_not_atomic" []
-        "Scripts that ran command by command, since they declared no key or touched another one";
     REDIS_MULTIS_APART Counter "quorate_redis_multis_not_atomic" []
-        "Times that a MULTI on several keys could not be a transaction, and ran key by key";
+        "Times that a MULTI on several keys had an ordinary one, and ran key by key";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
         "Operations coordinated by this node, by type and outcome";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]
@@ -117,9 +115,6 @@ catalogue! {
         "Additional replica reads sent because a replica was slow";
     RETRIES_WITHHELD Counter "quorate_retries_withheld" []
         "Times that a write did not ask another node in place of a busy one, since this node was crowded too";
-    WITHOUT_HANDOVER Counter "quorate_writes_without_handover" ["peer"]
-        "Ordered writes that another node decided in place of this owner without a handover, so that two \
-         Redis clients could both win a lock";
     READS_WRITTEN_BACK Counter "quorate_reads_written_back" []
         "Strict reads that wrote the merged state back before responding";
     HINTS Gauge "quorate_hints_pending" ["peer"]
@@ -162,15 +157,9 @@ catalogue! {
         "Bytes of keys and values under a cache rule in the partitions that this node decides; the sum \
          over all nodes is the whole cache";
     CACHE_REFUSING Gauge "quorate_cache_refusing" ["prefix"]
-        "1 while a cache refuses the writes that this node decides";
+        "1 while a cache refuses writes, on the shard's leader";
     STRONG_RULES Gauge "quorate_strong_rules" ["prefix", "state"]
         "1 for each strong prefix; its state is strong, ordinary for an exception, or starting or ending during a change";
-    STRONG_HELD Gauge "quorate_strong_partitions_held" []
-        "Partitions whose strong keys this node decides as their holder";
-    STRONG_TAKEOVERS Counter "quorate_strong_takeovers" []
-        "Times that this node has taken a partition over from another holder";
-    STRONG_WITHOUT_MAJORITY Gauge "quorate_strong_partitions_without_majority" []
-        "Partitions of this node for which it reaches no majority of owners, so that their strong keys are unavailable";
     SHARD_WITHOUT_LEADER Gauge "quorate_shard_without_leader" []
         "1 while the cluster has a shard and this node hears no leader of it";
     SHARD_TERM Gauge "quorate_shard_term" []

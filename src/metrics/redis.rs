@@ -41,9 +41,6 @@ labels! {
 /// The label of all commands that are not in the table. A client's own text is never a label.
 const UNKNOWN: &str = "unknown";
 
-/// Some programs put their arguments into their scripts, and so have ever new ones.
-const NAMED_SCRIPTS: usize = 32;
-
 /// A command, and the name of the token that has sent it.
 type MissedBy = (&'static str, Option<Arc<str>>);
 
@@ -72,7 +69,7 @@ pub struct RedisCounts {
     pub received: AtomicU64,
     /// The bytes sent to clients, excluding TLS overhead.
     pub sent: AtomicU64,
-    /// How often a MULTI that should have been a transaction has run key by key.
+    /// How often a MULTI with an ordinary key has run key by key.
     pub multis_apart: AtomicU64,
     /// The clients that wait in a blocking command.
     pub blocked: AtomicU64,
@@ -81,8 +78,6 @@ pub struct RedisCounts {
     commands: Counters,
     opened: AtomicU64,
     closed: Counters,
-    scripts_apart: AtomicU64,
-    not_atomic: Mutex<BTreeMap<String, u64>>,
     refused_writes: AtomicU64,
     missed: Mutex<MissedCommands>,
 }
@@ -99,8 +94,6 @@ impl RedisCounts {
             multis_apart: AtomicU64::new(0),
             blocked: AtomicU64::new(0),
             opened: AtomicU64::new(0),
-            scripts_apart: AtomicU64::new(0),
-            not_atomic: Mutex::default(),
             refused_writes: AtomicU64::new(0),
             missed: Mutex::default(),
             closed: Counters::new(CloseReason::ALL.len()),
@@ -125,33 +118,6 @@ impl RedisCounts {
     /// Counts an answer.
     pub fn answered(&self, place: usize, is_error: bool) {
         self.commands.count(2 * place + usize::from(is_error));
-    }
-
-    /// Counts a script that is not atomic, by its hash. Returns whether that is newly named.
-    pub fn ran_script_apart(&self, hash: &str) -> bool {
-        self.scripts_apart.fetch_add(1, Relaxed);
-        let named = &mut *self
-            .not_atomic
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if let Some(runs) = named.get_mut(hash) {
-            *runs += 1;
-            return false;
-        }
-        named.len() < NAMED_SCRIPTS && named.insert(hash.to_owned(), 1).is_none()
-    }
-
-    /// How often each of the first such scripts has run.
-    pub fn not_atomic(&self) -> BTreeMap<String, u64> {
-        self.not_atomic
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
-    }
-
-    /// The scripts so far that were not atomic.
-    pub fn scripts_apart(&self) -> u64 {
-        self.scripts_apart.load(Relaxed)
     }
 
     /// Counts a command that Quorate lacks or does not support in its form. Returns whether it is this

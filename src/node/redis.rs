@@ -10,7 +10,6 @@ use super::client_worker::ClientWorker;
 use super::shared::{Shared, named, random_u64};
 use super::surroundings::message_sink;
 use crate::actors::channels::sentinel::SentinelBoard;
-use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::shard::forwarder::ShardForwarder;
 use crate::actors::sites::home_shards::HomeShards;
 use crate::actors::sites::link::SiteLink;
@@ -20,9 +19,7 @@ use crate::listeners::Listeners;
 use crate::resp::ShardWays;
 use crate::resp::connection::listener;
 use crate::resp::server::CacheTracker;
-use crate::resp::server::{
-    ClientList, KeyCounts, KnownScripts, RespServer, SlowLog, WaitingLines, WorkedPrefixes,
-};
+use crate::resp::server::{ClientList, KeyCounts, KnownScripts, RespServer, SlowLog};
 use crate::security::entrance::Entrance;
 
 pub(super) fn sentinel_board(config: &Config) -> Option<SentinelBoard> {
@@ -30,13 +27,13 @@ pub(super) fn sentinel_board(config: &Config) -> Option<SentinelBoard> {
     Some(SentinelBoard::new(name, config.advertise_redis.clone()?))
 }
 
-fn shard_ways(shared: &Shared, open_pops: watch::Sender<()>) -> Option<ShardWays> {
-    let own = ShardForwarder::new(shared.shard.clone()?, shared.peers(), open_pops.clone());
+fn shard_ways(shared: &Shared, open_pops: watch::Sender<()>) -> ShardWays {
+    let own = ShardForwarder::new(shared.shard(), shared.peers(), open_pops.clone());
     let link = SiteLink::new(shared.clone().context("sites"));
-    Some(ShardWays {
+    ShardWays {
         own: own.start(),
         homes: HomeShards::new(link, open_pops, Some(message_sink(shared.channels.clone()))),
-    })
+    }
 }
 
 /// Adds the listener, if there is an address for it. It uses the limits and counters that `admin` shows.
@@ -59,8 +56,6 @@ pub(super) fn listen(
         counts: admin.node.redis.clone(),
         in_flight: worker.in_flight.clone(),
         time: admin.node.boards.time().clone(),
-        read_quorum: admin.read_quorum,
-        write_quorum: admin.write_quorum,
         readiness: worker.shared.is_ready.clone(),
         view: worker.shared.view.clone(),
         started: admin.node.started,
@@ -73,20 +68,14 @@ pub(super) fn listen(
         slowlog: SlowLog::default(),
         key_counts: KeyCounts::default(),
         pops: Arc::default(),
-        lines: WaitingLines::new(worker.shared.watches.clone()).into(),
-        workers: WorkedPrefixes::default(),
         tracker: CacheTracker::new(
-            worker.shared.watches.clone(),
             worker.in_flight.traffic().clone(),
             config.memory.total,
             random_u64(),
         ),
         // It has 52 bits, so that it is exact in Lua and JavaScript.
         first_id: random_u64() >> 44 << 32,
-        has_strict_order: config.redis_strict_order,
-        has_shard: worker.shared.shard.is_some(),
         command_bytes: super::shard::command_bytes(config),
-        isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {
             Durability::Always => "always",
             Durability::Interval => "everysec",
@@ -102,17 +91,18 @@ pub(super) fn listen(
     info!(worker.shared.log, "listening for Redis clients"; "quorate.address.redis" => %server.address);
     // A few pipelines would fill the node. The other half stays free for the REST API.
     let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));
-    let in_flight = admin.node.in_flight.clone();
     let open_pops = server.pops.open_pops();
     listener::listen(listeners, server, move || {
         let router = worker.shared.router("coordinator");
-        let (peers, store) = (worker.shared.peers(), worker.shared.store.clone());
         let reader = worker.reader(&router);
-        let node = worker.open(router).with_turns(turns.clone());
-        let node = node.with_sample_of(in_flight.clone());
+        let node = worker
+            .open(router)
+            .with_turns(turns.clone())
+            .with_peers(worker.shared.peers())
+            .with_sample_of(worker.in_flight.clone());
         listener::RedisWorker {
             shard: shard_ways(&worker.shared, open_pops.clone()),
-            node: node.with_lock_waiter(LockWaiter { peers, store }),
+            node,
             reader,
         }
     });

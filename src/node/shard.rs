@@ -38,7 +38,7 @@ pub(super) fn start(
     config: &Config,
     engine: &dyn Engine,
     shared: &Shared,
-) -> Result<Option<ShardHandle>, NodeError> {
+) -> Result<ShardHandle, NodeError> {
     let roster = engine.meta(META_SHARD)?;
     shared.boards.note_shard();
     let (log, folder) = (named(&shared.log, "shard"), machine.shard_folder(config));
@@ -77,10 +77,18 @@ pub(super) fn start(
     if let Some(folder) = folder {
         actix::spawn(repair::remove_damaged(folder, handle.clone(), log));
     }
-    Ok(Some(started.get_or_init(|| handle).clone()))
+    Ok(started.get_or_init(|| handle).clone())
 }
 
 impl Shared {
+    #[expect(
+        clippy::expect_used,
+        reason = "the shard starts before every actor that uses it"
+    )]
+    pub(super) fn shard(&self) -> ShardHandle {
+        self.shard.clone().expect("the node's shard")
+    }
+
     /// A way to the shard's keys for the calling thread.
     pub(super) fn shard_access(&self) -> Option<ShardAccess> {
         Some(ShardAccess::new(self.shard.clone()?, self.peers()))

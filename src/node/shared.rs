@@ -20,32 +20,26 @@ use crate::actors::moves::key_mover::KeyMover;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::peer::{Peer, PeerParts};
 use crate::actors::peers::prober::Prober;
-use crate::actors::replication::evictor::{Evictor, load_uses};
 use crate::actors::replication::expiry::Expiry;
 use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::hint_keeper::HintKeeper;
-use crate::actors::replication::intent_sweeper::IntentSweeper;
+use crate::actors::replication::last_uses::load_uses;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::record_repair::RecordRepair;
 use crate::actors::replication::recovery::Recovery;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
 use crate::actors::replication::row_sweeper::RowSweeper;
-use crate::actors::replication::rule_settler::RuleSettler;
-use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
-use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use crate::actors::requests::shard_coordinator::ShardAccess;
-use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, MeetHandoff, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RingChanged, RingKeeper, Subscribe};
 use crate::actors::shard::handle::ShardHandle;
-use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::{LocalReader, LocalRecords};
 use crate::actors::store::store_keeper::StoreKeeper;
@@ -59,7 +53,6 @@ use crate::actors::watch::rounds::RoundReader;
 use crate::actors::watch::subscriber::Subscriber;
 use crate::config::Config;
 use crate::discovery::{Consul, Discovery, Seeds};
-use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::membership::lifecycle::{Me, Refusal};
 use crate::dynamo::node_id::NodeId;
 use crate::http::console_api::ConsoleApi;
@@ -135,8 +128,7 @@ impl Shared {
         }
     }
 
-    /// Starts the actors that take this node into the cluster and out of it. The write gate holds back
-    /// all ordered writes until these actors run.
+    /// Starts the actors that take this node into the cluster and out of it.
     pub(super) fn start_membership(
         &self,
         thread: &ActorThread,
@@ -145,11 +137,7 @@ impl Shared {
         past: StoredLifecycle,
         publisher: StandingPublisher,
         exit: mpsc::Sender<Refusal>,
-    ) -> (Addr<Lifecycle>, Addr<HandoverKeeper>) {
-        let machine = HandoverMachine::new(self.boards.handovers().gate.clone());
-        let handovers = self.start(thread, "handover", |node| {
-            HandoverKeeper::new(node, machine)
-        });
+    ) -> Addr<Lifecycle> {
         let parts = LifecycleParts {
             shard: self.shard.clone(),
             seeds: config.seeds.clone(),
@@ -159,13 +147,11 @@ impl Shared {
             },
             dice: random_u64,
             exit,
-            handovers: handovers.clone(),
         };
-        let lifecycle = self.start(thread, "lifecycle", move |node| {
+        self.start(thread, "lifecycle", move |node| {
             let ring = node.view.load().ring.clone();
             Lifecycle::new(node, me, ring, past, publisher, parts)
-        });
-        (lifecycle, handovers)
+        })
     }
 
     /// Starts the actor that moves partitions, and introduces it to the lifecycle.
@@ -214,10 +200,7 @@ impl Shared {
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
         self.start(background, "strong", RowSweeper);
-        let shared = self.clone();
-        self.start(background, "expiry", move |node| {
-            Expiry(node, Some(shared.router("expiry")))
-        });
+        self.start(background, "expiry", Expiry);
         let shared = self.clone();
         self.start(background, "hint_keeper", move |node| {
             HintKeeper::new(node, shared.router("hint_keeper"))
@@ -228,14 +211,13 @@ impl Shared {
         });
     }
 
-    /// Starts the actors that remove tombstones and keys. Their threads have ordinary priority for two reasons: clients
-    /// wait for a flush, and at a lower priority a cache on a busy node would grow faster than it is evicted. The
-    /// reaper has its own thread, so that no eviction waits for its scans.
+    /// Starts the actors that remove tombstones and keys. Their threads have ordinary priority since clients wait for a flush.
+    /// The reaper has its own thread, so that no flush waits for its scans.
     pub(super) fn start_removals(
         &self,
         config: &Config,
         directory: Option<&DataDirectory>,
-    ) -> (Addr<Reaper>, Addr<Remover>, Addr<Evictor>) {
+    ) -> (Addr<Reaper>, Addr<Remover>) {
         let (grace, memory) = (config.tombstone_grace, config.memory);
         let reaper = move |node| Reaper::new(node, grace).with_memory(memory.tombstones());
         let removals = ActorThread::spawn();
@@ -243,47 +225,20 @@ impl Shared {
         if let Some(directory) = directory {
             load_uses(self.boards.caches(), &directory.uses(), &self.log);
         }
-        let evictor = self.start(&removals, "evictor", Evictor::new);
         let remover = self.start(&removals, "remover", Remover);
-        (
-            self.start(&ActorThread::spawn(), "reaper", reaper),
-            remover,
-            evictor,
-        )
+        (self.start(&ActorThread::spawn(), "reaper", reaper), remover)
     }
 
-    /// Starts the actors for strong keys. The keeper has its own thread, since a delay there looks like a lost node.
-    pub(super) fn start_terms(
-        &self,
-        background: &ActorThread,
-        lifecycle: &Addr<Lifecycle>,
-        sites: &Addr<SiteKeeper>,
-    ) -> Addr<TermKeeper> {
-        if self.shard.is_none() {
-            let (shared, sites) = (self.clone(), OtherSites::of(sites));
-            self.start(background, "strong", move |node| {
-                let router = shared.router("strong");
-                router.sites().get_or_init(|| sites);
-                IntentSweeper { node, router }
-            });
-            let lifecycle = lifecycle.clone().recipient();
-            self.start(background, "strong", |node| RuleSettler { node, lifecycle });
-        }
-        self.start(&ActorThread::spawn(), "strong", TermKeeper::new)
-    }
-
-    /// Starts the actor that moves keys, if the node has a shard. Its thread has ordinary priority, since clients wait
+    /// Starts the actor that moves keys. Its thread has ordinary priority, since clients wait
     /// for the end of a move.
-    pub(super) fn start_mover(&self, lifecycle: &Addr<Lifecycle>) -> Option<Addr<KeyMover>> {
-        let (shared, handle) = (self.clone(), self.shard.clone()?);
+    pub(super) fn start_mover(&self, lifecycle: &Addr<Lifecycle>) -> Addr<KeyMover> {
+        let (shared, handle) = (self.clone(), self.shard());
         let lifecycle = lifecycle.clone().recipient();
-        Some(
-            self.start(&ActorThread::spawn(), "mover", move |node| KeyMover {
-                rounds: RoundReader(node, shared.router("mover"), None),
-                shard: ShardAccess::new(handle, shared.peers()).into(),
-                lifecycle,
-            }),
-        )
+        self.start(&ActorThread::spawn(), "mover", move |node| KeyMover {
+            rounds: RoundReader(node, shared.router("mover"), None),
+            shard: ShardAccess::new(handle, shared.peers()).into(),
+            lifecycle,
+        })
     }
 
     /// Starts the actor that keeps and removes the records of partitions that this node no longer owns.

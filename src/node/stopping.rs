@@ -1,4 +1,4 @@
-//! Stops a node. The node leaves the load balancers, hands its keys over to other deciding owners, and
+//! Stops a node. The node leaves the load balancers, hands the lead of the shard over, and
 //! answers its clients' remaining requests. Only then does it stop answering the other nodes.
 
 use std::time::Duration;
@@ -10,19 +10,17 @@ use tokio::time::{Instant, sleep};
 use super::serving::Serving;
 use super::{Machine, Node};
 use crate::actors::handles::watcher::CloseEvents;
-use crate::actors::replication::evictor::LeaveUses;
-use crate::actors::ring::handover_keeper::HoldRound;
+use crate::actors::replication::last_uses::leave_uses;
 use crate::actors::ring::lifecycle::Drain;
 use crate::actors::store::store_keeper::CloseStore;
 use crate::discovery::{Depart, Retire};
-use crate::dynamo::handover::PlannedStep;
 use crate::storage::DataDirectory;
 
 /// The minimum drain time of a node that has left, since balancers do not expect it to exit.
 const LEAVE_DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// How long a stopping node waits for its client connections to finish. It still answers other nodes
-/// during this time, because their handovers must be able to reach it.
+/// during this time, whose requests may need it.
 const CLIENTS_TIME: Duration = Duration::from_secs(2);
 const CLIENTS_POLL: Duration = Duration::from_millis(10);
 
@@ -64,14 +62,7 @@ impl Node {
     /// Stops the listeners and the store.
     pub(super) async fn stop(&self, ending: Ending, serving: Serving, machine: &mut dyn Machine) {
         let log = &self.shared.log;
-        if let Some(shard) = &self.shared.shard {
-            shard.hand_over().await;
-        }
-        if ending == Ending::Signal
-            && let Err(closed) = self.handovers.send(HoldRound(PlannedStep::Stop)).await
-        {
-            error!(log, "the handover failed"; "error.message" => %closed);
-        }
+        self.shared.shard().hand_over().await;
         machine.refuse_clients().await;
         self.lifecycle.do_send(Drain);
         let events_closed = serving.watcher.send(CloseEvents);
@@ -84,10 +75,11 @@ impl Node {
         }
         if is_graceful {
             let directory = self.directory.as_ref().filter(|_| ending == Ending::Signal);
-            let leaving = LeaveUses(directory.map(DataDirectory::uses));
-            if let Err(closed) = self.evictor.send(leaving).await {
-                error!(log, "the evictor has already stopped"; "error.message" => %closed);
-            }
+            leave_uses(
+                &self.shared.clone().context("caches"),
+                directory.map(DataDirectory::uses),
+            )
+            .await;
         }
         if let Err(failed) = machine.stop_serving(is_graceful).await {
             error!(log, "a listener failed"; "error.message" => %failed);

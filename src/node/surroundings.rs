@@ -18,8 +18,9 @@ use crate::actors::view::cache_board::log_refusal;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
 use crate::commands::grants::prefix_of;
-use crate::dynamo::eviction::{CacheRefusal, UseTable};
 use crate::dynamo::ring::Ring;
+use crate::dynamo::usage::CacheRefusal;
+use crate::shard::UseTable;
 use crate::shard::{LatestVote, ShardCache, ShardCounts, ShardMessage, ShardSurroundings};
 use crate::wire::trace::TraceId;
 
@@ -117,7 +118,7 @@ impl ShardSurroundings for NodeSurroundings {
     }
 
     fn uses(&self) -> &UseTable {
-        self.boards.caches().shard_uses()
+        self.boards.caches().uses()
     }
 
     fn note_guest_flush(&self, database: u8, time: Option<u64>) {

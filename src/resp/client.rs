@@ -5,7 +5,7 @@ mod tracking_options;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -24,8 +24,8 @@ use crate::commands::arguments::Parsed;
 use crate::commands::encoder::RespVersion;
 use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
+use crate::dynamo::ring::KeyEngineKind;
 use crate::dynamo::sites::{Fence, ForgottenSites, Linking, SiteName};
-use crate::resp::workers::WorkerMark;
 
 /// The version of each watched key, by its database and its name.
 pub(super) type WatchedKeys = BTreeMap<(u8, Bytes), i64>;
@@ -52,16 +52,12 @@ pub(super) struct RespClient {
     pub(super) has_subscribed: AtomicBool,
     /// Whether its state has a tracking.
     pub(super) is_tracking: AtomicBool,
-    /// How many of its reads have been [provisional](crate::dynamo::watch::is_provisional).
-    pub(super) provisional_reads: AtomicU64,
     /// The invalidations that it has to send, which may be those of another connection.
     pub(super) stale: StaleKeys,
     pub(super) is_killed: AtomicBool,
     pub(super) waker: AtomicWaker,
     /// Ends the wait of a blocked command, once no further command is read.
     pub(super) closing: Notify,
-    /// Whether the client has closed its side, or can no longer be written to.
-    has_left: AtomicBool,
     state: Mutex<ClientState>,
 }
 
@@ -76,13 +72,13 @@ pub(super) struct ClientState {
     pub(super) watched: WatchedKeys,
     /// Fails the transaction that was sent before the client could read this refusal.
     pub(super) refused_watch: Option<RespReply>,
-    /// A key for each other site that has decided writes of it, and how many further sites are known to
+    /// A key for each engine of another site that has decided writes of it, and how many further sites are known to
     /// have those.
-    pub(super) homes: BTreeMap<SiteName, (Key, usize)>,
+    pub(super) homes: BTreeMap<(SiteName, KeyEngineKind), (Key, usize)>,
     /// How its site had joined, and which sites were forgotten, when the connection first saw other sites.
     first_linking: Option<Box<(Fence, ForgottenSites)>>,
-    /// The strong prefixes under which it has tried to take a job.
-    pub(super) worked: Vec<WorkerMark>,
+    /// The records on which its blocked command waits.
+    pub(super) awaited: Vec<Bytes>,
     pub(super) tracking: Option<Arc<Tracking>>,
 }
 
@@ -133,12 +129,11 @@ impl RespClient {
             mailbox: Arc::default(),
             has_subscribed: AtomicBool::new(false),
             is_tracking: AtomicBool::new(false),
-            provisional_reads: AtomicU64::new(0),
             stale: StaleKeys::default(),
             is_killed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
             closing: Notify::new(),
-            has_left: AtomicBool::new(false),
+
             state: Mutex::default(),
         }
     }
@@ -149,14 +144,6 @@ impl RespClient {
 
     pub(super) fn is_subscriber(&self) -> bool {
         self.has_subscribed.load(Relaxed) && self.mailbox.has_topics()
-    }
-
-    pub(super) fn has_left(&self) -> bool {
-        self.has_left.load(Relaxed)
-    }
-
-    pub(super) fn leave(&self) {
-        self.has_left.store(true, Relaxed);
     }
 
     pub(super) fn kill(&self) {

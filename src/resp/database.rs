@@ -1,6 +1,5 @@
 //! Runs commands on the keys of one database, as reads and writes of the node.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,10 +9,9 @@ use actix::Addr;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::client::{RespClient, TrackedCommands};
+use super::client::RespClient;
 use super::collection::ReplyCollection;
 use super::server::RespServer;
-use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{EarlierWaits, Failure, Options, Protocol, Read, Write};
 use crate::actors::shard::forwarder::ShardForwarder;
@@ -26,27 +24,22 @@ use crate::commands::grants::{check_key, granted_record, prefix_of};
 use crate::commands::reply::RespReply;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
+use crate::dynamo::ring::KeyEngineKind;
 use crate::dynamo::sites::{KeyUse, SiteName};
-use crate::dynamo::transaction::RunStop;
-use crate::dynamo::update::{LockHolder, RefusalKind};
-use crate::dynamo::watch::is_provisional;
+use crate::dynamo::update::RefusalKind;
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
-/// How long a command waits for a place among the requests in flight, for a locked key, or for a move.
+/// How long a command waits for a place among the requests in flight, or for a move.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause before it asks again.
 const PAUSE: Duration = Duration::from_millis(10);
 
 const REVOKED: RespReply =
     fixed("NOPERM the command was stopped: its token was revoked, or has lost a grant");
-
-const STRONG_APART: RespReply = fixed(
-    "UNSUPPORTED this script cannot be atomic, and was stopped at a strong key. Its earlier writes stay. The node's log says why it is not atomic.",
-);
 
 /// One worker's ways to the shard of this site, and to those of the homes of shared keys.
 pub struct ShardWays {
@@ -59,7 +52,7 @@ pub struct ShardWays {
 pub struct Database {
     /// The node's actors.
     pub node: Rc<NodeHandle>,
-    /// This worker's way to the shard, if the keys are there.
+    /// This worker's way to the shard. It is `None` for commands that must run on the ring together.
     pub(super) shard: Option<Rc<ShardWays>>,
     pub(super) server: Arc<RespServer>,
     pub(super) client: Arc<RespClient>,
@@ -72,47 +65,12 @@ pub struct Database {
     pub trace: TraceId,
     /// The memory of the answers, if the commands are on several keys.
     pub collection: Option<Rc<ReplyCollection>>,
-    /// The transaction or the script that the commands are a part of.
-    pub(super) scope: Option<Rc<CommandScope>>,
-    /// Gives the same seeds in each of its runs.
-    pub(super) seeds: Option<Rc<RefCell<fastrand::Rng>>>,
-    /// Whether its writes outside a transaction are accepted even when space is short, within
+    /// Whether its writes are accepted even when space is short, within
     /// [an allowance](crate::dynamo::coordinator::WriteOperation::has_allowance).
     pub(super) has_allowance: bool,
-    /// Until when a request on a strong key is retried under its id, if that is longer than usual.
-    pub(super) patient_until: Option<Instant>,
-    /// Set if the client has turned `CLIENT TRACKING` on.
-    pub(super) tracked: Option<TrackedCommands>,
-}
-
-/// See [`Database::scope`].
-pub(super) enum CommandScope {
-    /// They run on locked keys, and write nothing yet.
-    Atomic(Rc<Workspace>),
-    /// Each is applied at once. Their script holds the lock of this key.
-    Apart(Option<(Key, LockHolder)>),
 }
 
 impl Database {
-    pub(super) fn workspace(&self) -> Option<&Workspace> {
-        match self.scope.as_deref()? {
-            CommandScope::Atomic(workspace) => Some(workspace),
-            CommandScope::Apart(_) => None,
-        }
-    }
-
-    /// The script's lock on a key, if it runs command by command.
-    fn lock_on(&self, key: &Key) -> Option<LockHolder> {
-        match self.scope.as_deref()? {
-            CommandScope::Apart(Some((locked, holder))) if locked == key => Some(*holder),
-            CommandScope::Apart(_) | CommandScope::Atomic(_) => None,
-        }
-    }
-
-    pub(super) fn next_seed(&self) -> u64 {
-        (self.seeds.as_ref()).map_or_else(|| fastrand::u64(..), |it| it.borrow_mut().u64(..))
-    }
-
     /// Runs one command on a key.
     pub(super) async fn one(&self, key: &[u8], command: KeyCommand) -> Parsed<Returned> {
         self.run(key, &[command]).await?.pop().ok_or(UNKNOWN)
@@ -122,33 +80,14 @@ impl Database {
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         if self.shard.is_some() {
             return Box::pin(self.run_in_any_engine(key, commands)).await;
-        } else if let Some(tracked) = &self.tracked {
-            return Box::pin(self.run_tracked(tracked, key, commands)).await;
         }
         let writes = commands.iter().any(KeyCommand::writes);
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
-        let (commands, _open_pop) = self.admit_to_queue(&key, commands)?;
-        let commands = &*commands;
-        if let Some(workspace) = self.workspace()
-            && !workspace.reads_unlocked(&key, commands)
-        {
-            self.check_token()?;
-            return Box::pin(workspace.run(key, commands)).await;
-        }
-        if matches!(self.scope.as_deref(), Some(CommandScope::Apart(_)))
-            && self.server.view.load().is_strong(&key)
-        {
-            return Err(STRONG_APART);
-        }
-        if let [command] = commands
-            && command.may_join()
-        {
-            return Ok(vec![Box::pin(self.run_joined(key, command)).await?]);
-        }
-        self.run_on(key, commands).await
+        let commands = self.admit_to_queue(&key, commands)?;
+        self.run_on(key, &commands).await
     }
 
-    /// The same on any record. While the node is full or the key is locked, they wait.
+    /// The same on any record. While the node is full, they wait.
     pub(super) async fn run_on(&self, key: Key, commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let only_reads = commands.iter().all(KeyCommand::is_read);
         let collection = self.collection.as_deref();
@@ -164,8 +103,7 @@ impl Database {
         waited.queued = Some(began);
         loop {
             self.check_token()?;
-            // The last write before a lock may have reached only the deciding owner, so a quorum can miss it.
-            let outcome = if only_reads && self.lock_on(&key).is_none() {
+            let outcome = if only_reads {
                 self.read(key.clone(), commands, until, waited).await
             } else {
                 self.write(key.clone(), commands, waited).await
@@ -183,10 +121,6 @@ impl Database {
             }
             match outcome {
                 Err(Failure::Overloaded) if Instant::now() < until => sleep(PAUSE).await,
-                Err(Failure::Locked(_)) if Instant::now() < until => {
-                    sleep(PAUSE).await;
-                    (waited.queued, waited.lock) = (None, began.elapsed());
-                }
                 outcome => return outcome.map_err(|failure| failure_reply(&failure)),
             }
         }
@@ -213,7 +147,7 @@ impl Database {
             wanted(reads),
             Options {
                 waited,
-                patient_until: self.patient_until,
+
                 ..self.options()
             },
         );
@@ -225,9 +159,6 @@ impl Database {
                 options,
             })
             .await?;
-        if is_provisional(found.acks, self.server.read_quorum) {
-            self.client.provisional_reads.fetch_add(1, Relaxed);
-        }
         if !are_many(found.state.entries.items.len()) {
             return Ok(read(&found.state, reads));
         }
@@ -242,12 +173,11 @@ impl Database {
         waited: EarlierWaits,
     ) -> Result<Vec<Returned>, Failure> {
         let home = self.home_of(&key).map(|home| (home, key.detached()));
-        let holder = self.lock_on(&key);
         let (mut operation, options) = (
-            write_of(key, commands, holder),
+            write_of(key, commands),
             Options {
                 waited,
-                patient_until: self.patient_until,
+
                 ..self.options()
             },
         );
@@ -255,7 +185,10 @@ impl Database {
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {
-            self.client.state().homes.insert(home, (key, 0));
+            self.client
+                .state()
+                .homes
+                .insert((home, KeyEngineKind::Ring), (key, 0));
         }
         match outcome {
             Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),
@@ -289,8 +222,7 @@ impl Database {
     /// Refuses to add to an answer of this size if the node has no memory for it.
     pub(super) fn check_memory(&self, answered: usize) -> Parsed<()> {
         if answered > PRESSURE_BYTES && self.node.traffic().pressure() == MemoryPressure::Critical {
-            let stop = |workspace: &Workspace| workspace.stop(RunStop::Failed(NO_MEMORY));
-            return Err(self.workspace().map_or(NO_MEMORY, stop));
+            return Err(NO_MEMORY);
         }
         Ok(())
     }
@@ -341,10 +273,8 @@ impl Database {
             quorum: None,
             strict: false,
             needs_strong: false,
-            is_admitted: false,
             has_met_move: false,
             monotonic: true,
-            patient_until: None,
             sites: 1,
             protocol: Protocol::Redis,
             trace: self.trace,
@@ -373,11 +303,7 @@ mod tests {
             caller: None,
             trace: TraceId::given_or_new(None),
             collection: None,
-            scope: None,
-            seeds: None,
             has_allowance: false,
-            patient_until: None,
-            tracked: None,
         };
         let traffic = database.node.traffic();
         let rows = [

@@ -10,9 +10,9 @@ use super::commands::keyspace;
 use super::database::Database;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::commands::arguments::Parsed;
-use crate::commands::data::{MOVE, rename_by_copy};
+use crate::commands::data::rename_by_copy;
 use crate::commands::engine::{BlockedCommand, EngineCall, KeyAccess, KeyEngine, ScanOptions};
-use crate::commands::failures::not_atomic;
+use crate::commands::failures::MOVED;
 use crate::commands::reply::RespReply;
 use crate::dynamo::command::{CommandError, KeyCommand, Returned};
 use crate::limits::VALUE_BYTES;
@@ -32,7 +32,7 @@ impl KeyEngine for Database {
     }
 
     fn next_seed(&self) -> u64 {
-        self.next_seed()
+        fastrand::u64(..)
     }
 
     fn check(&self, key: &[u8], grant: Grant) -> Parsed<()> {
@@ -54,16 +54,8 @@ impl KeyEngine for Database {
         self.require_strong(&self.key(key, Grant::Write)?, "streams")
     }
 
-    fn check_move(&self, from: &[u8], to: &[u8]) -> Parsed<()> {
-        if self.workspace().is_some() || self.server.has_shard {
-            return Ok(());
-        }
-        let records = [self.key(from, Grant::Write)?, self.key(to, Grant::Write)?];
-        let why = self.obstacle_to_locks(&records);
-        Err(not_atomic(
-            "move",
-            why.unwrap_or("its transaction or script is not"),
-        ))
+    fn check_move(&self, _: &[u8], _: &[u8]) -> Parsed<()> {
+        Ok(())
     }
 
     fn run<'a>(
@@ -79,9 +71,12 @@ impl KeyEngine for Database {
     }
 
     fn for_move(&self, from: &[u8], to: &[u8]) -> Parsed<KeyAccess> {
-        let from = self.key(from, Grant::Write)?;
-        let to = self.key(to, Grant::Write)?;
-        Ok(Rc::new(self.for_move(&from, &to)))
+        self.check(from, Grant::Write)?;
+        self.check(to, Grant::Write)?;
+        Ok(Rc::new(Self {
+            has_allowance: true,
+            ..self.clone()
+        }))
     }
 
     fn rename<'a>(&'a self, from: &'a [u8], to: &'a [u8], replaces: bool) -> EngineCall<'a, bool> {
@@ -89,35 +84,33 @@ impl KeyEngine for Database {
     }
 
     fn reads_ahead(&self) -> bool {
-        self.scope.is_none()
+        true
     }
 
     fn open_pop(&self) -> Parsed<Option<Box<dyn Any>>> {
-        if self.scope.is_some() {
-            return Ok(None);
-        }
-        let open = self.server.pops.open().ok_or(RespReply::HangUp)?;
-        Ok(Some(Box::new(open)))
+        Ok(None)
     }
 
     fn holding(
         &self,
-        key: &[u8],
+        _: &[u8],
         returned: Returned,
         answer: &dyn Fn(Returned) -> Parsed<RespReply>,
     ) -> Parsed<RespReply> {
-        self.holding(key, returned, answer)
+        answer(returned)
     }
 
-    fn try_move(&self, words: Vec<Bytes>) -> EngineCall<'_, RespReply> {
-        Box::pin(async {
-            let _open = self.server.pops.open().ok_or(RespReply::HangUp)?;
-            self.move_atomically((&MOVE, words)).await
-        })
+    fn try_move(&self, _: Vec<Bytes>) -> EngineCall<'_, RespReply> {
+        Box::pin(async { Err(MOVED) })
     }
 
     fn wait_for<'a>(&'a self, command: BlockedCommand<'a>) -> EngineCall<'a, RespReply> {
-        Box::pin(self.wait_for(command))
+        Box::pin(async move {
+            for key in command.keys {
+                self.require_strong(&self.granted_key(key)?, "commands that wait")?;
+            }
+            Err(MOVED)
+        })
     }
 
     fn is_resumed(&self) -> bool {

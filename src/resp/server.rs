@@ -23,10 +23,7 @@ pub use self::known_scripts::KnownScripts;
 pub use self::slowlog::SlowLog;
 use self::slowlog::{ENTRIES, SLOWER_THAN};
 pub use self::tracker::CacheTracker;
-pub(super) use self::tracker::{STATE_READS, state_in, version_in};
-pub use super::lines::WaitingLines;
 use super::taken::PopBoard;
-pub use super::workers::WorkedPrefixes;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::requests::handle::{Readiness, cut_off};
@@ -36,7 +33,6 @@ use crate::actors::view::ring_view::RingView;
 use crate::commands::arguments::{DATABASES, is};
 use crate::commands::reply::RespReply;
 use crate::connections::Connections;
-use crate::dynamo::key::Key;
 use crate::dynamo::ring::CacheRule;
 use crate::executor::glob;
 use crate::metrics::redis::RedisCounts;
@@ -73,23 +69,13 @@ pub struct RespServer {
     pub appendfsync: &'static str,
     /// Answers `TIME`.
     pub time: ClusterTime,
-    /// How many replicas a read needs.
-    pub read_quorum: usize,
-    /// How many replicas a write needs.
-    pub write_quorum: usize,
-    /// Whether each command of a connection waits for all earlier ones.
-    pub has_strict_order: bool,
-    /// Whether a MULTI without WATCH that writes several ordinary keys is a transaction.
-    pub isolates_multi: bool,
-    /// Whether the keys are on the shard.
-    pub has_shard: bool,
     /// The limit on the size of a command, or of all commands of a transaction.
     pub command_bytes: usize,
     /// The subscribers.
     pub channels: ChannelHub,
     /// The master for Sentinel clients, if this node serves them.
     pub sentinel: Option<SentinelBoard>,
-    /// The turns of scripts that run on threads of their own, and of large transactions.
+    /// The turns of scripts that run on threads of their own.
     pub long_scripts: Arc<Semaphore>,
     /// For the commands that Quorate lacks or refuses.
     pub log: Logger,
@@ -98,8 +84,6 @@ pub struct RespServer {
     pub slowlog: SlowLog,
     pub key_counts: KeyCounts,
     pub pops: Arc<PopBoard>,
-    pub lines: Arc<WaitingLines>,
-    pub workers: WorkedPrefixes,
     pub tracker: CacheTracker,
     /// The ids of its connections follow this one. It differs between nodes and starts, since `REDIRECT` names an id.
     pub first_id: u64,
@@ -110,7 +94,6 @@ impl RespServer {
     #[cfg(test)]
     pub(super) fn for_tests(connections: Arc<Connections>) -> Self {
         use crate::actors::view::ring_view::{RingPublisher, View};
-        use crate::actors::watch::hub::WatchHub;
         use crate::dynamo::fixture::{id, ring};
 
         Self {
@@ -127,11 +110,6 @@ impl RespServer {
             started: crate::clock::monotonic(),
             appendfsync: "always",
             time: ClusterTime::default(),
-            read_quorum: 1,
-            write_quorum: 1,
-            has_strict_order: false,
-            isolates_multi: true,
-            has_shard: false,
             command_bytes: crate::limits::REDIS_COMMAND_BYTES,
             channels: ChannelHub::new(0),
             sentinel: None,
@@ -142,26 +120,9 @@ impl RespServer {
             slowlog: SlowLog::default(),
             key_counts: KeyCounts::default(),
             pops: Arc::default(),
-            lines: WaitingLines::new(WatchHub::default()).into(),
-            workers: WorkedPrefixes::default(),
-            tracker: CacheTracker::new(WatchHub::default(), Arc::default(), 1 << 30, 0),
+            tracker: CacheTracker::new(Arc::default(), 1 << 30, 0),
             first_id: 0,
         }
-    }
-
-    /// Whether a MULTI that names these keys may run command by command if it cannot be atomic. P21 forbids that if
-    /// one of them is strong.
-    pub(super) fn may_fall_back(&self, mut keys: impl Iterator<Item = Key>) -> bool {
-        let view = self.view.load();
-        let has_rules = view.ring.as_ref().is_some_and(|it| it.has_strong_rules());
-        !(has_rules && keys.any(|key| view.is_strong(&key)))
-    }
-
-    /// Whether some keys of a database are strong.
-    pub(super) fn has_strong_keys(&self, database: u8) -> bool {
-        let view = self.view.load();
-        let ring = view.ring.as_ref().filter(|it| it.has_strong_rules());
-        ring.is_some_and(|it| it.has_strong_keys_within(format!("redis/{database}/").as_bytes()))
     }
 
     /// Returns when a connection must end because the node has no quorum. Sentinel clients get no time of

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use self::homes::{HomeSearch, at_home, site_reply};
-pub(super) use self::ordinary::UPGRADING;
+pub(super) use self::ordinary::{ORDINARY_KEY, UPGRADING};
 use super::client::{TrackedCommands, WatchedKeys};
 use super::database::Database;
 use crate::actors::shard::forwarder::{Forward, Forwarded, ForwardedReplies};
@@ -25,7 +25,7 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
-use crate::dynamo::ring::shares_shard_keys;
+use crate::dynamo::ring::{KeyEngineKind, shares_shard_keys};
 use crate::dynamo::sites::{KeyUse, Linking, SiteName, SiteRefusal};
 use crate::security::tokens::{Caller, Grant};
 use crate::shard::refusing_table;
@@ -238,17 +238,30 @@ impl Database {
         let (first, site) = (works.front(), home.as_ref().map(|it| &it.0));
         let may_wait = first.is_some_and(ShardWork::may_wait);
         let requests = Vec::from_iter(works.range(..count).filter_map(|it| it.request(site)));
+        if let Some(command) = first
+            .and_then(|it| it.commands.first())
+            .filter(|_| may_wait)
+        {
+            self.client.state().awaited = command.records().collect();
+        }
         let replies = match first.and_then(|it| it.tracked.as_ref()) {
             None => self.forward_as((site, None), requests, may_wait).await,
             Some(first) => {
                 Box::pin(self.forward_tracked((site, first), requests, may_wait, works)).await
             }
-        }?;
+        };
+        if may_wait {
+            self.client.state().awaited = Vec::new();
+        }
+        let replies = replies?;
         let mut commands = works.range(..count).flat_map(|it| &it.commands);
         if let Some((site, record)) = home.filter(|_| commands.any(|it| !it.row.only_reads()))
             && let Ok(key) = Key::new(record)
         {
-            self.client.state().homes.insert(site, (key, 0));
+            self.client
+                .state()
+                .homes
+                .insert((site, KeyEngineKind::Shard), (key, 0));
         }
         Ok(replies)
     }
@@ -320,9 +333,7 @@ impl Database {
                         number: sent.database,
                         ..self.clone()
                     };
-                    Box::pin(database.execute(&[(row, sent.words.clone())]))
-                        .await
-                        .pop()
+                    Some(Box::pin(database.run_on_several(row, &sent.words)).await)
                 }
                 CommandRoute::Shard | CommandRoute::Unresolved => next_reply(),
             };

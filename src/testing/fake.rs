@@ -332,7 +332,6 @@ pub(crate) fn options() -> Options {
         quorum: None,
         strict: false,
         needs_strong: false,
-        is_admitted: false,
         monotonic: false,
         sites: 1,
         protocol: Protocol::Http,
@@ -340,7 +339,6 @@ pub(crate) fn options() -> Options {
         waited: EarlierWaits::default(),
         trace: TraceId::new("test").unwrap(),
         user: None,
-        patient_until: None,
     }
 }
 

@@ -22,10 +22,8 @@ use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
-use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::replica_router::Quorums;
-use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::RingKeeper;
@@ -39,13 +37,10 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View};
 use crate::actors::view::standing::StandingPublisher;
 use crate::dynamo::fixture::{id, owned_by};
-use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::key::Key;
-use crate::dynamo::key::Partition;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission, Refusal};
 use crate::dynamo::record::State;
 use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
-use crate::dynamo::version::Term;
 use crate::http::peer_api;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::security::secret::Secret;
@@ -82,7 +77,6 @@ pub(crate) struct FakeNode {
     pub(crate) store: Addr<StoreKeeper>,
     pub(crate) ring_keeper: Addr<RingKeeper>,
     lifecycle: Addr<Lifecycle>,
-    handovers: Addr<HandoverKeeper>,
     /// Receives the lifecycle's reason to exit.
     pub(crate) exit: mpsc::Receiver<Refusal>,
 }
@@ -152,16 +146,8 @@ impl FakeNode {
         let ring_keeper = keeper.start();
         let (exit, refusals) = mpsc::channel(1);
         let around = || context((&view, &records), &store, &ring_keeper);
-        // The handover actor gets a view without a ring, so that it calls no other node. The tests
-        // count the calls between nodes.
-        let apart = NodeContext {
-            view: RingPublisher::new(View::without_ring(id(&name))).view(),
-            ..around()
-        };
-        let handovers = HandoverKeeper::new(apart, HandoverMachine::new(Arc::default())).start();
         let parts = LifecycleParts {
             shard: None,
-            handovers: handovers.clone(),
             seeds: Vec::new(),
             permitted: Permission::ALL,
             dice: || 4,
@@ -197,7 +183,6 @@ impl FakeNode {
             store,
             ring_keeper,
             lifecycle: standing.start(),
-            handovers,
             exit: refusals,
         }
     }
@@ -276,13 +261,6 @@ impl FakeNode {
         held.map(|bytes| decode_state(&bytes).unwrap())
     }
 
-    /// Whether it has promised a term that nobody holds, and the other nodes have promised at least that one.
-    pub(crate) fn has_ended_terms(&self, partition: Partition, others: [&Self; 2]) -> bool {
-        let promise = |node: &Self| node.records.promises().load().promises.of(partition);
-        let own = promise(self);
-        own.holder() == Term::NOBODY && others.into_iter().all(|it| promise(it) >= own)
-    }
-
     /// What the engine holds under a name.
     pub(crate) fn meta(&self, name: &'static str) -> Option<Bytes> {
         self.engine.meta(name).unwrap()
@@ -326,10 +304,8 @@ impl FakeNode {
             transfer_source: TransferSource(self.context()).start(),
             ring_keeper: self.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
-            handovers: self.handovers.clone(),
             mover: None,
             remover: Remover(self.context()).start(),
-            terms: TermKeeper::new(self.context()).start(),
             puller: KeyPuller::new(self.context()).start(),
             cluster_query: self.cluster_query(),
             log: quiet(),

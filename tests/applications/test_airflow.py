@@ -38,7 +38,7 @@ def start(programs: Programs, store: Store, receiver: str) -> httpx.Client:
 
 
 def test_each_run_of_a_dag_succeeds(server: str, programs: Programs) -> None:
-    store = Store(server, programs, "Airflow", "default")
+    store = Store(server, programs, "default")
     jobs = Jobs(programs, int)
     api = start(programs, store, jobs.url)
 

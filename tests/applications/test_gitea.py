@@ -47,7 +47,7 @@ ENABLED = false
 
 
 def test_each_push_gets_its_webhook(server: str, programs: Programs) -> None:
-    store = Store(server, programs, "Gitea", QUEUE)
+    store = Store(server, programs, QUEUE)
     port = start(programs, store)
     api = programs.client(port, auth=("ada", PASSWORD))
     browser = programs.client(port)

@@ -58,7 +58,7 @@ def publish_workflow(api: httpx.Client, receiver: str) -> None:
 
 
 def test_each_request_runs_its_workflow(server: str, programs: Programs) -> None:
-    store = Store(server, programs, "n8n", "bull:jobs:wait")
+    store = Store(server, programs, "bull:jobs:wait")
     api = start(programs, store)
     jobs = Jobs(programs, lambda order: int(order["number"]))
     publish_workflow(api, jobs.url)

@@ -106,11 +106,6 @@ def small_cache(server: str, ports: list[int], *, only_expiring: bool) -> Iterat
         subprocess.run([*command, "remove", *rest], check=True, timeout=60)
 
 
-def make_strong(ports: list[int], prefix: str) -> None:
-    command = [os.environ["QUORATE"], "strong", "set", prefix, "--admin", admin_address(ports)]
-    subprocess.run(command, check=True, timeout=120)
-
-
 def leader(ports: list[int]) -> int:
     """The number of the node that leads the shard, counted from 0."""
     command = [os.environ["QUORATE"], "shards", "--admin", admin_address(ports)]

@@ -30,24 +30,6 @@ fn to_two_digits(cell: &str) -> f64 {
     format!("{:.1e}", number(cell)).parse().unwrap()
 }
 
-/// The lowest and the highest factor by which Redis is faster, in words such as `three to six`.
-fn factors(ratios: &[&str]) -> String {
-    const WORDS: [&str; 12] = [
-        "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven",
-        "twelve",
-    ];
-    let mut factors: Vec<f64> = ratios.iter().map(|cell| 1.0 / number(cell)).collect();
-    factors.sort_by(f64::total_cmp);
-    let word = |factor: Option<&f64>| {
-        let digits = format!("{:.0}", factor.unwrap());
-        let word = WORDS.get(digits.parse::<usize>().unwrap().wrapping_sub(1));
-        word.map_or(digits, |word| (*word).to_owned())
-    };
-    let mut ends = vec![word(factors.first()), word(factors.last())];
-    ends.dedup();
-    ends.join(" to ")
-}
-
 /// The cells of a load in the table of `make bench`.
 fn measured<'a>(page: &'a str, load: &str) -> [&'a str; 8] {
     row(page, "## Reads and writes", load).try_into().unwrap()
@@ -69,25 +51,16 @@ fn the_table_of_the_readme_has_the_measured_figures() {
 }
 
 #[test]
-fn the_readme_compares_with_redis_as_measured() {
-    let page = read(PERFORMANCE);
-    let of = |commands: &[&str]| {
-        let mut ratios = Vec::new();
-        for command in commands {
-            for place in PLACES {
-                let [.., redis] = measured(&page, &format!("{command} {place}"));
-                ratios.push(redis);
-            }
+fn the_readme_has_the_measured_figures_of_strong_keys() {
+    let (readme, page) = (read("README.md"), read(PERFORMANCE));
+    let (_, figures) = readme.split_once("## Figures").unwrap();
+    for load in ["`SET` |", "`GET`"] {
+        let cells = row(&page, "## Strong keys", load);
+        let (guided, plain) = cells[2].trim_end_matches(')').split_once(" (").unwrap();
+        for figure in [cells[1], guided, plain] {
+            assert!(figures.contains(figure), "README.md must say {figure}");
         }
-        factors(&ratios)
-    };
-    let claim = format!(
-        "{} times the throughput, or {} in a pipeline",
-        of(&["`SET`", "`INCR`", "`GET`"]),
-        of(&["pipelines of 16 `SET`s"])
-    );
-    let readme = read("README.md");
-    assert!(readme.contains(&claim), "README.md must say {claim:?}");
+    }
 }
 
 #[test]
@@ -99,8 +72,4 @@ fn figures_are_read_and_rounded() {
         to_two_digits("7.42 ms"),
     ];
     assert_eq!(format!("{rounded:?}"), "[18700.0, 3100.0, 28.0, 7.4]");
-    assert_eq!(
-        factors(&["0.27 (0.25–0.33)", "0.05", "0.39"]),
-        "three to 20"
-    );
 }

@@ -297,7 +297,6 @@ pub fn plain(returned: Returned) -> Parsed<RespReply> {
         Returned::Ranked(ranked) => Ok(count(ranked.count)),
         Returned::Encoded(reply) => Ok(RespReply::Encoded(reply)),
         Returned::Tree(tree) => Ok(tree.into()),
-        Returned::Lock(_) | Returned::Taken(_) | Returned::Ends(_) => Ok(RespReply::Null),
         Returned::Refused(error) => Err(error.into()),
     }
 }
@@ -312,10 +311,7 @@ pub fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
         | Returned::Numbers(_)
         | Returned::Score(_)
         | Returned::Ranked(_)
-        | Returned::Lock(_)
         | Returned::Tree(_)
-        | Returned::Taken(_)
-        | Returned::Ends(_)
         | Returned::Encoded(_) => Ok(None),
     }
 }

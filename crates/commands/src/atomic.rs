@@ -32,8 +32,8 @@ pub trait AtomicKeys {
     /// The answer to `TIME` in a script.
     fn micros(&self) -> u64;
 
-    /// Runs any command but `Lua`, `IfVersion`, `ReadEnds` and `ListCommand::Settle`. The result of `ListCommand::Take`
-    /// is a `Returned::Tree`. A refusal that begins with `UNSUPPORTED` ends the request as [`AtomicOutcome::Undone`].
+    /// Runs any command but `Lua` and `IfVersion`.
+    /// A refusal that begins with `UNSUPPORTED` ends the request as [`AtomicOutcome::Undone`].
     fn run(&self, database: u8, key: &[u8], command: &KeyCommand) -> Returned;
 
     /// The string that a key holds. A key of another type has none. Unlike [`Self::run`], it builds no command.

@@ -5,7 +5,6 @@ use crate::dynamo::coordinator::{Applied, Failure};
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::awaiting_level;
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::transaction::TransactionFailure;
 use crate::reply::RespReply;
 
 pub const UNKNOWN: RespReply =
@@ -13,7 +12,7 @@ pub const UNKNOWN: RespReply =
 
 /// How the refusal of a command begins that needs too much of a huge key.
 const HUGE_KEY: &str = "UNSUPPORTED the key is too large to take all or this many of its";
-const NO_MAJORITY: &str = "the key is strong, and no majority of its owners answered";
+const NO_MAJORITY: &str = "the key is strong, and no majority of the shard answered";
 
 /// The refusal of what must not run command by command.
 pub fn not_atomic(what: &str, why: &str) -> RespReply {
@@ -53,7 +52,6 @@ _ if failure.applied() == Applied::Unknown => {
         Failure::QuorumNotMet(..) | Failure::Contested(_) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
             format!("TRYAGAIN too few replicas answered, and nothing was applied ({code}){silence}")
         }
-        Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
         Failure::OnShard(why) => format!("UNSUPPORTED {why}"),
         Failure::CacheFull(why) => format!("OOM {why}"),
@@ -67,11 +65,6 @@ Failure::Refused(..) | Failure::NotStrong => format!("ERR the command was refuse
     })
 }
 
-/// Whether a command has needed too much of a huge key.
-pub fn is_huge_key(error: &RespReply) -> bool {
-    matches!(error, RespReply::Error(text) if text.starts_with(HUGE_KEY))
-}
-
 /// The error of a command that may have changed some of its keys. No client repeats it by itself.
 pub fn in_part(error: &RespReply) -> RespReply {
     let RespReply::Error(why) = error else {
@@ -81,21 +74,6 @@ pub fn in_part(error: &RespReply) -> RespReply {
         "ERR the command may have been applied in part; one key failed with: {why}"
     ))
     .unsupported_if(error.is_unsupported())
-}
-
-impl From<TransactionFailure> for RespReply {
-    fn from(failure: TransactionFailure) -> Self {
-        match failure {
-            TransactionFailure::Whole(failure) => failure_reply(&failure),
-            TransactionFailure::InPart(Some(Failure::Locked(_))) => {
-                in_part(&fixed("its lock was lost"))
-            }
-            TransactionFailure::InPart(Some(failure)) => in_part(&failure_reply(&failure)),
-            TransactionFailure::InPart(None) => {
-                in_part(&fixed("a write that takes no lock has changed it"))
-            }
-        }
-    }
 }
 
 /// The most characters of a key that an error shows.

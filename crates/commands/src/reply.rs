@@ -152,16 +152,6 @@ impl RespReply {
                 .is_some_and(|text| text.starts_with(b"LOADING "))
     }
 
-    /// Whether it says that a command may have been applied, whole or in part.
-    pub fn is_doubt(&self) -> bool {
-        let beginnings = [
-            "ERR the outcome is unknown",
-            "ERR the command may have been applied",
-        ];
-        (self.error_text())
-            .is_some_and(|text| beginnings.iter().any(|it| text.starts_with(it.as_bytes())))
-    }
-
     /// Replaces the code `ERR` by [`UNSUPPORTED`], if that applies.
     #[must_use]
     pub fn unsupported_if(self, applies: bool) -> Self {

@@ -6,7 +6,6 @@ use futures_util::future::LocalBoxFuture;
 use crate::arguments::{KeyArguments, Parsed, SYNTAX, Translated, script_parts};
 use crate::engine::KeyAccess;
 use crate::executor::text::whole_number;
-use crate::limits::{ENTRIES_BYTES, VALUE_BYTES};
 use crate::reply::RespReply;
 use crate::security::tokens::Grant;
 
@@ -41,7 +40,6 @@ pub struct RespCommand {
     run_alone: Option<CommandRun>,
     /// Whether this is the row for that.
     pub is_alone: bool,
-    returns: ReplySizeClass,
     flags: &'static [CommandFlag],
 }
 
@@ -76,19 +74,6 @@ pub enum NodeCommand {
     Unsubscribe,
     ClientList,
     ClientTracking,
-}
-
-/// How much the store may return to a command. That limits how many of a pipeline share a commit.
-#[derive(Clone, Copy)]
-pub(crate) enum ReplySizeClass {
-    Little,
-    /// Up to one string.
-    Value,
-    ValueIf(WordTest),
-    /// Up to all entries of a key.
-    Entries,
-    /// A page or a draw. Beside a write in one commit it takes all entries.
-    Sample,
 }
 
 /// A property of a command. Without its flag, a command is refused in that place.
@@ -141,12 +126,6 @@ pub(crate) const fn row(
     flags: &'static [CommandFlag],
     run: CommandRun,
 ) -> RespCommand {
-    let returns = match run {
-        CommandRun::Script => ReplySizeClass::Value,
-        CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Node(_) | CommandRun::Connection => {
-            ReplySizeClass::Entries
-        }
-    };
     RespCommand {
         name,
         arity,
@@ -159,7 +138,6 @@ pub(crate) const fn row(
         finds_keys: |_| None,
         run_alone: None,
         is_alone: false,
-        returns,
         flags,
     }
 }
@@ -169,14 +147,10 @@ pub(crate) const fn on_key(
     name: &'static str,
     arity: i32,
     grant: Grant,
-    returns: ReplySizeClass,
     translate: Translation,
 ) -> RespCommand {
     let run = CommandRun::Key(translate);
-    RespCommand {
-        returns,
-        ..row(name, arity, Some(grant), (1, 1, 1), ON_DATA, run)
-    }
+    row(name, arity, Some(grant), (1, 1, 1), ON_DATA, run)
 }
 
 /// The keys that follow their number at this place.
@@ -211,17 +185,9 @@ impl RespCommand {
     }
 
     /// The same row for a command on several keys that has this translation if it names only one.
-    pub(crate) const fn with_one_key(
-        self,
-        returns: ReplySizeClass,
-        translate: Translation,
-    ) -> Self {
+    pub(crate) const fn with_one_key(self, translate: Translation) -> Self {
         let on_one_key = Some(translate);
-        Self {
-            on_one_key,
-            returns,
-            ..self
-        }
+        Self { on_one_key, ..self }
     }
 
     /// The same row for a command whose key follows a subcommand.
@@ -306,20 +272,6 @@ impl RespCommand {
 
     pub fn has(&self, flag: CommandFlag) -> bool {
         self.flags.contains(&flag)
-    }
-
-    pub fn takes_sample(&self) -> bool {
-        matches!(self.returns, ReplySizeClass::Sample)
-    }
-
-    /// The most bytes that the store may return to it.
-    pub fn returned_bytes(&self, args: &[Bytes]) -> usize {
-        match self.returns {
-            ReplySizeClass::Entries | ReplySizeClass::Sample => ENTRIES_BYTES,
-            ReplySizeClass::Value => VALUE_BYTES,
-            ReplySizeClass::ValueIf(test) if test(args) => VALUE_BYTES,
-            ReplySizeClass::ValueIf(_) | ReplySizeClass::Little => 0,
-        }
     }
 
     /// The keys at the places that the row names, or those that a script declares.

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::UseTable;
 use bytes::Bytes;
 use quorate_commands::grants::record_of;
-use quorate_core::dynamo::eviction::UseTable;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{State, Wanted};
 use quorate_core::dynamo::ring::Ring;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::UseTable;
 use bytes::Bytes;
-use quorate_core::dynamo::eviction::UseTable;
 use quorate_core::dynamo::ring::Ring;
 
 use crate::*;

@@ -39,6 +39,9 @@ use crate::walk::KeyWalk;
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
+/// All other clients wait for a transaction, so none of its commands begins after this time.
+const TRANSACTION_TIME: Duration = Duration::from_secs(5);
+
 /// Larger replies are not stored, so the outcome of a retry is unknown.
 const STORED_BYTES: usize = 8 << 20;
 
@@ -117,8 +120,12 @@ impl AnswerDraft {
         });
     }
 
+    fn has_room_for(&self, reply: &RespReply) -> bool {
+        self.bytes + encoded_bytes(reply) <= REDIS_REPLY_BYTES + BATCH_BYTES
+    }
+
     fn reply(&mut self, version: RespVersion, reply: RespReply) {
-        let fits = self.bytes + encoded_bytes(&reply) <= REDIS_REPLY_BYTES + BATCH_BYTES;
+        let fits = self.has_room_for(&reply);
         self.push(version.encoded(if fits { reply } else { RespReply::too_large() }));
     }
 }
@@ -391,12 +398,22 @@ impl ShardLeader {
             return RequestEnd::Replies;
         }
         draft.reply(RespVersion::Two, RespReply::OK);
+        let until = self.request().around.elapsed() + TRANSACTION_TIME;
         for command in commands {
+            if self.request().around.elapsed() > until {
+                self.request().stop(RequestStop::LongTransaction);
+                break;
+            }
             match self.run_command(sender, command, false) {
                 AtomicOutcome::Reply(reply)
                 | AtomicOutcome::Waits {
                     on_timeout: reply, ..
-                } => draft.reply(version_of(command), reply),
+                } if draft.has_room_for(&reply) => {
+                    draft.push(version_of(command).encoded(reply));
+                }
+                AtomicOutcome::Reply(_) | AtomicOutcome::Waits { .. } => {
+                    self.request().stop(RequestStop::LongTransaction);
+                }
                 AtomicOutcome::Undone(error) => return RequestEnd::Undone(error),
             }
             if self.request().notes.stop.get().is_some() {

@@ -6,9 +6,10 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::UseTable;
 use bytes::Bytes;
-use quorate_core::dynamo::eviction::{CacheRefusal, UseTable};
 use quorate_core::dynamo::ring::Ring;
+use quorate_core::dynamo::usage::CacheRefusal;
 
 use self::cache_use::CacheGrowth;
 use crate::backlog::MessageBacklog;
@@ -86,6 +87,7 @@ pub struct ShardMemory {
 pub(crate) enum RequestStop {
     TimeUnknown,
     LongString,
+    LongTransaction,
     ManyEffects,
     ManyEntries,
     ManyTrackedKeys,
@@ -168,6 +170,7 @@ impl RequestStop {
         match self {
             Self::TimeUnknown => "TRYAGAIN this command needs the cluster's time, and too few other nodes confirm the clock of the shard's leader; nothing was applied".to_owned(),
             Self::LongString => "UNSUPPORTED value too large: a string has at most 64 MiB; nothing was applied".to_owned(),
+            Self::LongTransaction => "UNSUPPORTED the transaction was stopped, and nothing was applied: its replies may take 64 MiB, and it may run for 5 s".to_owned(),
             Self::ManyEffects => format!("UNSUPPORTED a request may change at most {megabytes} MiB, and nothing was applied; change less at once, or raise --memory"),
             Self::ManyEntries => format!("UNSUPPORTED a command may read at most {} MiB of a key, and nothing was applied; read it in parts, or raise --memory", 2 * megabytes),
             Self::ManyTrackedKeys => format!("UNSUPPORTED with CLIENT TRACKING, the names of a request's keys may take at most {megabytes} MiB, and nothing was applied; use fewer keys at once, or raise --memory"),

@@ -6,7 +6,6 @@ use quorate_core::dynamo::command::{HeldValue, MovedValues};
 use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation,
 };
-use quorate_core::dynamo::eviction::CacheRefusal;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{
     BEFORE_INTERVALS, Body, Condition, Edit, EntryTotals, HugeMark, OtherValues, State, Unfit,
@@ -15,6 +14,7 @@ use quorate_core::dynamo::record::{
 use quorate_core::dynamo::shard_scope::ShardRefusal;
 use quorate_core::dynamo::sites::SiteRefusal;
 use quorate_core::dynamo::update::{RefusalKind, WriteKind, WriteOp, WriteRefusal};
+use quorate_core::dynamo::usage::CacheRefusal;
 use quorate_core::dynamo::version::{Dot, ShardVersion};
 use quorate_core::wire::state::{encode_context, encode_state};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The sizes of keys, as cache rules and reports of usage count them.
 
 use bytes::Bytes;
-use quorate_core::dynamo::eviction::KeyWeight;
+use quorate_core::dynamo::usage::KeyWeight;
 use serde::{Deserialize, Serialize};
 
 use crate::collection::content_bytes;

@@ -15,7 +15,6 @@ pub use memory::{
 };
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
-pub use quorate_core::dynamo::transaction::{DELETED_KEYS, TRANSACTION_KEYS};
 pub use quorate_core::limits::{
     AT_ONCE_BYTES, AT_ONCE_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES,
     HUGE_ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES, MEDIA_BYTES,
@@ -75,7 +74,7 @@ pub const PRESSURE_BYTES: usize = 4 * 1024 * 1024;
 /// The most arguments of a Redis command, or of all commands of a transaction.
 pub const REDIS_ARGUMENTS: usize = 100_000;
 
-/// The limit on their total size. With a shard, it grows with the node's memory.
+/// The limit on their total size. It grows with the node's memory.
 pub const REDIS_COMMAND_BYTES: usize = 16 * 1024 * 1024;
 
 /// The longest inline command, as in Redis.
@@ -103,17 +102,14 @@ pub const REDIS_FULL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest script. Compiling it cannot be interrupted.
 pub const SCRIPT_BYTES: usize = 64 * 1024;
 
+/// The most keys that a connection watches.
+pub const WATCHED_KEYS: usize = 10_000;
+
 /// How long a script may compute, and the memory for its values and for its reply.
 pub const SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_secs(1), 16 * 1024 * 1024);
 
 /// The same for the scripts of one write on the store's thread. Longer ones run again beside it.
 pub const STORE_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
-
-/// How long a transaction may wait for its locks, and how long its script may then go on sending commands.
-pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long a script that is not atomic may go on sending commands.
-pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest published message on a node without a shard.
 pub const MESSAGE_BYTES: usize = VALUE_BYTES;

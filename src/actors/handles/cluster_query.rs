@@ -5,14 +5,13 @@ mod space;
 
 pub use space::USAGE_PATH;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Addr;
 use actix::prelude::{Actor, Context, Handler, Message, ResponseFuture};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,13 +21,11 @@ use crate::actors::replication::retired_partitions::{GetQuarantineStatus, Retire
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::shard::handle::ShardHandle;
-use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::actors::view::background::{SetLimits, WorkKind};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
-use crate::wire::pulls::HUGE_KEYS_PATH;
 use crate::wire::transfers::{Burden, LimitCall, OldCopies, Transfer};
 
 /// How long a member may take to answer.
@@ -149,23 +146,6 @@ impl ClusterQuery {
         let mut all = self.ask_others("/peer/v1/burden", &()).await;
         all.push((self.node.me(), Some(self.own_burden().await)));
         all
-    }
-
-    /// The names of this node's huge keys.
-    pub async fn own_huge_keys(self) -> Vec<Bytes> {
-        let heads = self.node.records.in_pool(LocalRecords::huge_heads).await;
-        heads
-            .iter()
-            .flatten()
-            .map(|(key, _)| key.as_bytes().clone())
-            .collect()
-    }
-
-    /// The same for all members that answer.
-    pub async fn huge_keys(self) -> BTreeSet<Bytes> {
-        let others = self.ask_others::<_, Vec<Bytes>>(HUGE_KEYS_PATH, &()).await;
-        let others = others.into_iter().filter_map(|(_, keys)| keys).flatten();
-        others.chain(self.own_huge_keys().await).collect()
     }
 
     /// Limits the transfers of all members.

@@ -15,18 +15,17 @@ use crate::actors::peers::call::{SURVEY_TIME, ask_reachable};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::sample::with_waiting;
-use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::millis;
-use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::usage::CacheRefusal;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::Operation;
 use crate::metrics::process::Process;
 use crate::verdict::{Freshness, HealthSurvey, Vitals, symptoms};
 use crate::wire::events::{ClusterEvent, EVENTS_PATH};
-use crate::wire::figures::{Figures, HintFigures, OperationFigures, TermFigures};
+use crate::wire::figures::{Figures, HintFigures, MoveFigures, OperationFigures};
 use crate::wire::shard_figures::ReplicaFigures;
 use crate::wire::top::TopReport;
 
@@ -110,8 +109,14 @@ impl AdminHandle {
             unconfirmed,
             troubles: vitals.troubles(store.damaged > store.mended),
             stopping: *self.readiness.borrow() == Readiness::Draining,
-            refusing: refusals(&self.boards),
-            strong: self.term_figures(),
+            refusing: (self.boards.shard().caches().iter())
+                .filter(|it| it.refuses_writes)
+                .map(|it| (it.prefix.clone(), CacheRefusal::Overfull))
+                .collect(),
+            strong: MoveFigures {
+                pulls: self.records.pulls().open() as u64,
+                ..self.boards.moves().figures().clone()
+            },
             shard: self.replica_figures(),
             ..Figures::default()
         };
@@ -130,19 +135,6 @@ impl AdminHandle {
                 .filter(|_| !self.view.load().awaits_shard())?)
             .figures()
         })
-    }
-
-    fn term_figures(&self) -> TermFigures {
-        let own = self.boards.terms().figures();
-        TermFigures {
-            held: own.held as u64,
-            takeovers: own.takeovers,
-            without_majority: own.without_majority as u64,
-            silent: own.silent,
-            waiting_for: own.waiting_for,
-            keys_with_siblings: own.keys_with_siblings,
-            pulls: self.records.pulls().open() as u64,
-        }
     }
 
     /// Asks all members for what the verdict needs.
@@ -272,13 +264,4 @@ fn with_process(figures: Figures) -> Figures {
         resident_bytes: process.resident_bytes,
         ..figures
     }
-}
-
-fn refusals(boards: &NodeBoards) -> BTreeMap<String, CacheRefusal> {
-    let pools = boards.caches().reports().into_iter();
-    let refusing = pools.filter_map(|it| Some((it.prefix, it.refusal?)));
-    let on_shard = boards.shard().caches();
-    let on_shard = on_shard.iter().filter(|it| it.refuses_writes);
-    let on_shard = on_shard.map(|it| (it.prefix.clone(), CacheRefusal::Overfull));
-    refusing.chain(on_shard).collect()
 }

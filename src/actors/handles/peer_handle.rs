@@ -15,10 +15,8 @@ use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
-use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::{GiveDigest, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
-use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::shard::handle::ShardHandle;
@@ -74,18 +72,14 @@ pub struct PeerHandle {
     pub ring_keeper: Addr<RingKeeper>,
     /// For everything before a node is a member.
     pub lifecycle: Addr<Lifecycle>,
-    /// For the handovers of planned steps.
-    pub handovers: Addr<HandoverKeeper>,
     /// For comparisons.
     pub entropy: Addr<AntiEntropy>,
     /// For the removal of tombstones.
     pub reaper: Addr<Reaper>,
-    /// For evictions and flushes.
+    /// For flushes.
     pub remover: Addr<Remover>,
-    /// For the moves of keys, if the node has a shard.
+    /// For the moves of keys.
     pub mover: Option<Addr<KeyMover>>,
-    /// For the terms of strong keys.
-    pub terms: Addr<TermKeeper>,
     /// For the pulls of huge keys.
     pub puller: Addr<KeyPuller>,
     /// For operators' queries of all members.
@@ -179,6 +173,7 @@ impl PeerHandle {
             };
             let Op { key, action, .. } = op;
             results.push(match action {
+                Action::Refused => Some(Err(Fault::Overloaded)),
                 Action::Read(_) if !reply_size.takes_reads() => Some(Err(Fault::Postponed)),
                 Action::Read(wanted) => {
                     let read = ReplicaRead {
@@ -213,9 +208,7 @@ impl PeerHandle {
                 }
             });
         }
-        if !cold.is_empty() {
-            self.read_cold(cold, &mut results, &mut reply_size).await;
-        }
+        self.read_cold(cold, &mut results, &mut reply_size).await;
         let stored = self.apply(ops, batch.confirmed).await?;
         // Unlike a read, an applied write cannot be postponed. Its coordinator treats it as
         // doubtful.
@@ -251,6 +244,9 @@ impl PeerHandle {
         results: &mut [Option<Result<Done, Fault>>],
         reply_size: &mut ReplySize<'_>,
     ) {
+        if reads.is_empty() {
+            return;
+        }
         let largest = reads.iter().filter_map(|(_, read)| read.context.room).max();
         let largest = largest.unwrap_or_else(|| self.traffic.recent_record());
         let reads = stream::iter(reads)
@@ -273,7 +269,7 @@ impl PeerHandle {
         let action = match &op.action {
             Action::Read(_) => "replica-read",
             Action::Write(_) => "replica-write",
-            Action::Decide(_) => "replica-mint",
+            Action::Decide(_) | Action::Refused => "replica-mint",
         };
         debug!(self.log, "replica request received"; "event.action" => action,
             "trace.id" => trace.as_str(),

@@ -71,6 +71,7 @@ impl SiteHandle {
         let answering = knowledge.links.iter().filter(|(_, link)| link.is_up());
         Ok(Some(Invitation {
             answering: answering.map(|(site, _)| site.clone()).collect(),
+            opening: linking.opening.clone(),
             from: linking.name.clone(),
             stage: linking.stage,
             list: linking.list.clone(),

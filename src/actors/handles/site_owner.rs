@@ -134,7 +134,7 @@ impl SiteOwner {
                     .into_iter()
                     .map(|(bytes, digest, end)| Ok(((end, key(bytes)?), digest)));
                 let (due, digests): (Vec<_>, Vec<_>) = keys.collect::<Result<_, Fault>>()?;
-                return Expiry(node.clone(), None)
+                return Expiry(node.clone())
                     .confirm(partition, &due, &digests)
                     .await
                     .map(differing);

@@ -18,7 +18,7 @@ use crate::metrics::operations::{Operation, Outcome};
 use crate::storage::Space;
 use crate::verdict::{
     CredentialVitals, DiskParts, DiskVitals, LevelVitals, MemberVitals, RecentCounts, RedisVitals,
-    RingVitals, SkippedOwner, StrongPrefix, Vitals,
+    RingVitals, StrongPrefix, Vitals,
 };
 use crate::wire::figures::Figures;
 use crate::wire::site_status::SitesStatus;
@@ -96,9 +96,8 @@ impl AdminHandle {
 
     fn redis_vitals(&self, view: &View) -> RedisVitals {
         let mut popped = self.boards.keys().popped();
-        popped.retain(|(key, _)| !view.is_strong(key));
+        popped.retain(|(key, _)| !view.key_table().in_force.is_strong(key.as_bytes()));
         RedisVitals {
-            not_atomic: self.redis.not_atomic(),
             refused_transactions: self.redis.refused_transactions(),
             popped_lists: self.named(popped),
         }
@@ -119,7 +118,6 @@ impl AdminHandle {
 
     fn member_vitals(&self, ring: &Ring, id: &NodeId, entropy: &EntropyStatus) -> MemberVitals {
         let health = self.health_of(id);
-        let skipped = self.boards.handovers().passed_over().remove(id);
         let pair = entropy.pairs.iter().find(|it| it.peer == id.as_str());
         MemberVitals {
             name: id.to_string(),
@@ -127,10 +125,6 @@ impl AdminHandle {
             reachable: health.as_ref().is_none_or(|it| !it.is_lost()),
             clock_lead_ms: health.as_ref().and_then(|it| it.clock_lead()),
             problem: self.standing().problems.get(id).cloned(),
-            without_handover: skipped.map(|it| SkippedOwner {
-                writes: it.writes,
-                seconds_ago: it.last.elapsed().as_secs(),
-            }),
             slow_ms: health.and_then(|it| it.slow_pace()).map(millis),
             differing_seconds: pair.and_then(|it| it.seconds_since_agreement),
         }

@@ -20,13 +20,14 @@ use super::obstacle::MoveObstacle;
 use crate::actors::requests::request::Listed;
 use crate::actors::requests::shard_coordinator::{MOVE_PAUSE, ShardAccess};
 use crate::actors::ring::lifecycle::ProposeChange;
+use crate::actors::sites::link::SiteLink;
 use crate::actors::view::background::WorkKind;
-use crate::actors::view::term_board::StrongFigures;
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::record::ValueType;
 use crate::dynamo::ring::{Change, KeyChange, KeyEngineKind, MoveStage, UpgradeStage};
 use crate::limits::VALUE_BYTES;
 use crate::shard::MoveStep;
+use crate::wire::figures::MoveFigures;
 
 /// How often the actor looks at the ring, and the pause after an attempt that has failed.
 const TICK: Duration = Duration::from_millis(100);
@@ -102,11 +103,8 @@ impl KeyMover {
     }
 
     /// Tells operators what the move waits for.
-    fn show(&self, change: impl FnOnce(&mut StrongFigures)) {
-        let board = self.rounds.0.boards.terms();
-        let mut figures = board.figures();
-        change(&mut figures);
-        board.publish(figures);
+    fn show(&self, change: impl FnOnce(&mut MoveFigures)) {
+        change(&mut self.rounds.0.boards.moves().figures());
     }
 
     fn show_wait(&self, wait: Option<String>) {
@@ -191,9 +189,7 @@ impl KeyMover {
         copier: &mut KeyCopier,
         unfit: Option<Bytes>,
     ) -> Result<(), MoveObstacle> {
-        if let Some(prefix) = copier.ring.closed_home() {
-            return Err(MoveObstacle::Home(prefix.to_owned()));
-        }
+        check_homes(copier).await?;
         if let Some(record) = unfit.filter(|it| copier.table().is_moving(it)) {
             copier.copy(vec![record]).await?;
         }
@@ -278,6 +274,27 @@ impl KeyMover {
         info!(self.rounds.0.log, "move of keys ended"; "event.action" => "key-move-ended");
         Ok(())
     }
+}
+
+/// A home opens only while the lists of the sites are equal, and a switch changes the list. So keys move only once their
+/// home is open, in whichever site. The upgrade does not wait for a silent site, since its keys pause meanwhile.
+async fn check_homes(copier: &KeyCopier) -> Result<(), MoveObstacle> {
+    let (ring, is_upgrade) = (
+        &copier.ring,
+        copier.table().upgrade == UpgradeStage::StrongKeys,
+    );
+    for (prefix, site) in ring.moving_homes() {
+        let is_open = if ring.membership.linking.iter().any(|it| it.name == *site) {
+            ring.closed_home().is_none()
+        } else {
+            let link = SiteLink::new(copier.node().clone());
+            link.has_opened(site, prefix).await.unwrap_or(is_upgrade)
+        };
+        if !is_open {
+            return Err(MoveObstacle::Home(prefix.clone()));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that each member could take all moving keys, and that the list shows none which the ring cannot hold. Returns

@@ -9,11 +9,10 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 use super::obstacle::MoveObstacle;
-use crate::actors::replication::delivery::delivery;
+use crate::actors::replication::delivery::{DeliveryProgress, delivery};
 use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{KeyEngineKind, Ring};
-use crate::dynamo::terms::RuleProgress;
 
 /// Takes the epoch of a ring, and answers with a [`MoveReadiness`].
 pub const MOVE_PATH: &str = "/peer/v1/move";
@@ -23,7 +22,7 @@ pub(super) const CALL_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct MoveReadiness {
-    progress: RuleProgress,
+    progress: DeliveryProgress,
     /// The free bytes of the member's disk.
     free_bytes: Option<u64>,
     /// The former members that still answer it. They may have hints.
@@ -43,7 +42,7 @@ pub(super) async fn own_readiness(node: &NodeContext, epoch: u64) -> MoveReadine
         parting: node.still_parting().await,
         progress: delivery(node, &view, is_affected)
             .await
-            .unwrap_or(RuleProgress::Recovering),
+            .unwrap_or(DeliveryProgress::Recovering),
         free_bytes: node.records.free_bytes(),
     }
 }
@@ -65,11 +64,7 @@ pub(super) async fn all_ready(
                 former,
                 "deliver its hints, and to exit",
             ));
-        } else if let Some(step) = own
-            .progress
-            .remaining()
-            .filter(|_| own.progress < RuleProgress::Delivered)
-        {
+        } else if let Some(step) = own.progress.remaining() {
             return Err(MoveObstacle::Member(id.clone(), step));
         }
         Ok(own.free_bytes.map(|it| (id.clone(), it)))

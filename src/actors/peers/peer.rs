@@ -324,13 +324,7 @@ impl Handler<ReplicaDecide> for Peer {
 
     fn handle(&mut self, msg: ReplicaDecide, ctx: &mut Self::Context) -> Self::Result {
         let (reply, deferred) = Deferred::new();
-        if let Some(holder) = (msg.write.terms.strong.as_ref()).and_then(|it| it.relay_to.clone()) {
-            let (parts, id) = (self.parts.clone(), self.id.clone());
-            actix::spawn(async move { reply.send(parts.relay(&id, holder, msg).await) });
-            return deferred;
-        }
-        let stores_nothing = msg.write.lock_step().is_some_and(|step| !step.writes());
-        let ahead = stores_nothing || matches!(msg.ahead, Ahead::Reply);
+        let ahead = matches!(msg.ahead, Ahead::Reply);
         // On a fast link, decisions travel in the same batches as writes. They then wait longer, but sending fewer
         // batches outweighs that cost.
         let kind = if ahead && self.window(LaneKind::Writes).flights > 1 {

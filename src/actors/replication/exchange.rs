@@ -29,9 +29,7 @@ pub(super) enum ExchangeError {
     Moving,
     #[error("the digests are not computed yet")]
     NoDigests,
-    #[error("a transaction on strong keys has not ended yet")]
-    Unfinished,
-    #[error("a huge key is still being pulled, or keeps its rule from ending")]
+    #[error("a huge key is still being pulled")]
     HugeKey,
 }
 

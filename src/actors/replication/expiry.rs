@@ -19,9 +19,6 @@ use slog::{debug, info};
 use tokio::time::sleep;
 
 use crate::actors::replication::exchange::{exchange_states, send_states};
-use crate::actors::requests::read_coordinator::KeyRead;
-use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Options, Read};
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::sites::link::SiteLink;
 use crate::actors::store::merging::MergeError;
@@ -32,12 +29,9 @@ use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::Wanted;
 use crate::dynamo::record::majority_expired;
 use crate::dynamo::ring::Ring;
 use crate::wire::state::decode_state;
-use crate::wire::trace::TraceId;
-use tokio::time::Instant;
 
 /// The pause between two sweeps.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -57,9 +51,9 @@ const COST: u64 = 512;
 /// How long one call may take.
 const CALL_TIME: Duration = Duration::from_secs(5);
 
-/// Sweeps the partitions periodically. The router takes strong keys to their holders.
+/// Sweeps the partitions periodically.
 #[derive(Debug, Clone)]
-pub struct Expiry(pub NodeContext, pub Option<ReplicaRouter>);
+pub struct Expiry(pub NodeContext);
 
 impl Expiry {
     #[cfg(test)]
@@ -142,8 +136,7 @@ impl Expiry {
         }
         let cost = COST * due.len() as u64;
         self.0.background.turn(WorkKind::Reaping, cost).await;
-        let strong = due.extract_if(.., |(_, key)| ring.is_strong(key.as_bytes()));
-        self.leave_to_holders(partition, strong.collect()).await;
+        due.retain(|(_, key)| !ring.is_strong(key.as_bytes()));
         if due.is_empty() {
             return Ok(0);
         }
@@ -173,23 +166,6 @@ impl Expiry {
         (self.0.boards.caches().expired).fetch_add(gone as u64, Relaxed);
         self.send_to_owners(ring, &done).await;
         Ok(done.len())
-    }
-
-    /// Reads strong keys like a client, which makes their holders remove what has expired.
-    async fn leave_to_holders(&self, partition: Partition, due: Vec<(u64, Key)>) {
-        let Some(router) = &self.1 else { return };
-        let reads = due.into_iter().map(async |(end, key)| {
-            let read = Read {
-                key,
-                wanted: Wanted::Entries(Vec::new()),
-                options: Options::new(TraceId::given_or_new(None)),
-            };
-            let found = KeyRead::run(router.clone(), read, Instant::now() + CALL_TIME).await;
-            let is_left = found.map_or(true, |it| it.state.expiry_times().any(|it| it <= end));
-            is_left.then_some(end)
-        });
-        let left = join_all(reads).await.into_iter().flatten();
-        self.0.records.next_expiry().note(partition, left);
     }
 
     /// Reads the keys from every reachable owner, which must be most of them, and stores the states

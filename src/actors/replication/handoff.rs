@@ -146,7 +146,6 @@ async fn gain_all(
             ring,
             partition,
             report: &report,
-            may_read: &|_| true,
         };
         gain(&transfer, slots, receivers).await
     });

@@ -106,7 +106,7 @@ impl KeyPull<'_> {
                 Ok(_) => {}
                 Err(why) => {
                     debug!(self.node.log, "pull of a huge key postponed"; "error.message" => %why);
-                    board.note_long(self.key);
+
                     sleep(RETRY_PAUSE).await;
                 }
             }
@@ -120,7 +120,7 @@ impl KeyPull<'_> {
         turns: &Semaphore,
         copies: &mut u32,
     ) -> Result<WriteStamp, ExchangeError> {
-        let (view, board) = (self.node.view.load(), self.node.records.pulls());
+        let view = self.node.view.load();
         let may_store =
             view.admit_write(self.key.hash().partition(), view.epoch(), OwnerSet::Current);
         let (mut own, mut known) = match self.version().await {
@@ -140,7 +140,6 @@ impl KeyPull<'_> {
             {
                 KeyPullReply::Changes(changes) => self.replay(changes).await?,
                 KeyPullReply::NeedsCopy => {
-                    board.note_long(self.key);
                     let _turn = turns.acquire().await;
                     *copies += 1;
                     // A further copy is due to writes that have outrun the log during the last one.
@@ -157,7 +156,6 @@ impl KeyPull<'_> {
             if !has_more || own <= before {
                 return Ok(own);
             }
-            board.note_long(self.key);
         }
     }
 

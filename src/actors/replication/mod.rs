@@ -6,13 +6,12 @@
 
 pub mod anti_entropy;
 pub(crate) mod delivery;
-pub mod evictor;
 pub(crate) mod exchange;
 pub mod expiry;
 pub mod handoff;
 pub mod hint_keeper;
-pub mod intent_sweeper;
 pub mod key_puller;
+pub mod last_uses;
 pub mod reaper;
 pub mod record_repair;
 pub mod recovery;
@@ -20,8 +19,5 @@ mod removal;
 pub mod remover;
 pub mod retired_partitions;
 pub mod row_sweeper;
-pub mod rule_settler;
-mod term_ending;
-pub mod term_keeper;
 pub mod transfer_receiver;
 pub mod transfer_source;

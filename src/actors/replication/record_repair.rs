@@ -13,7 +13,6 @@ use tokio::time::sleep;
 
 use super::exchange::ExchangeError;
 use super::key_puller::KeyPull;
-use super::term_ending::TermEnding;
 use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::Recover;
@@ -102,18 +101,10 @@ impl RecordRepair {
             return Ok(RepairOutcome::NotOwned);
         }
         let others = placement.owners.iter().filter(|id| **id != view.me);
-        let mut others: Vec<&NodeId> = others.collect();
+        let others: Vec<&NodeId> = others.collect();
         let needed = placement.whole_from(ring.replicas, ring.least_holders(self.0.quorums.write));
         let needed = needed.min(others.len()).max(1);
         let since = view.strong_since(key);
-        if since.is_some() {
-            if !others.is_empty() {
-                self.0.records.damage().close(key);
-            }
-            let (mut ending, partition) = (TermEnding::default(), key.hash().partition());
-            ending.advance(&self.0, ring, &[partition]).await;
-            others.retain(|owner| ending.allows(ring, partition, owner));
-        }
         let replies = join_all(others.iter().map(|owner| self.ask(ring, owner, key))).await;
         let states: Vec<_> = others
             .iter()

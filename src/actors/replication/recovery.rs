@@ -21,7 +21,6 @@ use futures_util::stream::{self, StreamExt};
 use slog::{debug, info, warn};
 use tokio::time::{Instant, sleep};
 
-use super::term_ending::TermEnding;
 use crate::actors::replication::transfer_receiver::{
     PartitionTransfer, Passes, TransferError, digest_of,
 };
@@ -69,7 +68,6 @@ pub struct Recovery {
     node: NodeContext,
     /// The position of the pulls for each recovering partition.
     passes: BTreeMap<Partition, Passes>,
-    ending: TermEnding,
 }
 
 impl Recovery {
@@ -78,7 +76,6 @@ impl Recovery {
         Self {
             node,
             passes: BTreeMap::new(),
-            ending: TermEnding::default(),
         }
     }
 }
@@ -114,14 +111,9 @@ impl Recovery {
             .await;
         let view = self.node.view.load();
         for partition in view.recovering().filter(|p| !view.is_rolled_back(*p)) {
-            if !self.passes.contains_key(&partition) {
-                self.ending.forget(partition);
-            }
             self.passes.entry(partition).or_default();
         }
-        let partitions: Vec<_> = self.passes.keys().copied().collect();
-        self.ending.advance(&self.node, ring, &partitions).await;
-        let ending = &self.ending;
+
         let (started, attempted, node) = (Instant::now(), self.passes.len(), &self.node);
         let attempts = stream::iter(&mut self.passes).map(async |(partition, passes)| {
             let transfer = PartitionTransfer {
@@ -129,7 +121,6 @@ impl Recovery {
                 ring,
                 partition: *partition,
                 report: &|_| (),
-                may_read: &|owner| ending.allows(ring, *partition, owner),
             };
             let recovered = transfer.pull(passes, ReplicaEvent::Recovered).await;
             recovered.unwrap_or_else(|error| {

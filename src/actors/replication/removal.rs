@@ -1,7 +1,7 @@
 //! Deletes many keys at their deciding owner. Each step sends one message to each other owner.
 //!
-//! A batch removal follows the rules of an ordinary delete. It passes the handover gate, and checks with a quorum of
-//! owners that none of them has a newer write. The store then deletes each key that is unchanged and not locked. A key
+//! A batch removal follows the rules of an ordinary delete. It checks with a quorum of
+//! owners that none of them has a newer write. The store then deletes each key that is unchanged. A key
 //! that fails a step stays as it is. No hints are stored.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,6 @@ use crate::actors::store::store_keeper::RemoveIfUnchanged;
 use crate::actors::view::replica::{Ahead, DecideReply, ReplicaDecide};
 use crate::actors::view::ring_view::View;
 use crate::decision::OpenRecord;
-use crate::dynamo::handover::GatePass;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, WriteQuorum};
@@ -118,8 +117,9 @@ impl BatchRemoval<'_> {
     }
 
     async fn run_chunk(&self, mut planned: Vec<PlannedDelete>) -> RemovedKeys {
-        let passes = self.enter_gate(planned.iter().map(|it| it.key.hash().partition()).collect());
-        planned.retain(|it| passes.contains_key(&it.key.hash().partition()));
+        let led = BTreeSet::from_iter(planned.iter().map(|it| it.key.hash().partition()));
+        let led = self.in_charge_of(led.into_iter());
+        planned.retain(|it| led.contains(&it.key.hash().partition()));
         let agreed = self.compare(planned).await;
         let decided = join_all(agreed.into_iter().map(|it| self.decide(it))).await;
         let tombstones: Vec<_> = decided.into_iter().flatten().collect();
@@ -127,17 +127,6 @@ impl BatchRemoval<'_> {
             count: tombstones.len() as u64,
             unsettled: self.replicate(tombstones).await,
         }
-    }
-
-    /// Takes a gate pass for each of these partitions whose writes this node decides. While a pass exists, no planned
-    /// step changes the deciding owner of its partition.
-    fn enter_gate(&self, partitions: BTreeSet<Partition>) -> BTreeMap<Partition, GatePass> {
-        let gate = &self.node.boards.handovers().gate;
-        let pass = |partition| Some((partition, gate.enter(partition)?));
-        let mut passes: BTreeMap<_, _> = partitions.into_iter().filter_map(pass).collect();
-        let led = self.in_charge_of(passes.keys().copied().filter(|_| gate.decides()));
-        passes.retain(|partition, _| led.binary_search(partition).is_ok());
-        passes
     }
 
     /// Maps each other reachable owner, current or incoming, to the indexes of the keys that it owns.

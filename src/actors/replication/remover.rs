@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use actix::prelude::{Actor, Context, Handler, Message, MessageResult, ResponseFuture};
+use actix::prelude::{Actor, Context, Handler, Message, ResponseFuture};
 use bytes::Bytes;
 use slog::info;
 use tokio::time::{Instant, sleep_until};
@@ -17,11 +17,10 @@ use crate::actors::requests::request::FlushAtOwner;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::ring_view::View;
-use crate::dynamo::eviction::UsePage;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Strength;
 use crate::dynamo::sites::KeyUse;
+use crate::shard::UsePage;
 use crate::storage::KeySource;
 use crate::wire::removal::{CompareCall, FLUSH_PATH, FlushCall, FlushCursor, FlushReply};
 use crate::wire::split::{SplitState, is_head};
@@ -45,11 +44,6 @@ pub struct Remover(pub NodeContext);
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "Result<Vec<usize>, Fault>")]
 pub struct AnswerCompare(pub CompareCall);
-
-/// Asks when this node's clients have last used the keys with these hashes.
-#[derive(Debug, Clone, Message)]
-#[rtype(result = "Vec<u64>")]
-pub struct AnswerUses(pub Vec<u64>);
 
 /// Adds the uses of a node that stops to those of this node.
 #[derive(Debug, Clone, Message)]
@@ -134,13 +128,7 @@ fn next_deletes(
     call: &FlushCall,
 ) -> Result<(Vec<PlannedDelete>, Option<FlushCursor>), Fault> {
     let is_at_home = |key: &[u8]| {
-        // A strong key is deleted by its holder, in the second step of the flush.
-        let is_ordinary = view
-            .ring
-            .iter()
-            .all(|it| it.strength(key) == Strength::Ordinary);
-        is_ordinary
-            && !view.has_given_up(key)
+        !view.has_given_up(key)
             && view
                 .linking()
                 .is_none_or(|it| it.route(key, KeyUse::Write) == Ok(None))
@@ -222,14 +210,6 @@ impl Handler<AnswerCompare> for Remover {
     }
 }
 
-impl Handler<AnswerUses> for Remover {
-    type Result = MessageResult<AnswerUses>;
-
-    fn handle(&mut self, AnswerUses(hashes): AnswerUses, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.0.boards.caches().last_uses(&hashes))
-    }
-}
-
 impl Handler<KeepUses> for Remover {
     type Result = ();
 
@@ -254,3 +234,6 @@ impl Handler<FlushAtOwner> for Remover {
         Box::pin(self.clone().flush_at(asked))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use slog::debug;
 use tokio::time::sleep;
 
-use super::term_ending::TermEnding;
 use crate::actors::peers::call::AskError;
 use crate::actors::replication::transfer_source::{CALL_COST, digest};
 use crate::actors::ring::node_context::NodeContext;
@@ -40,8 +39,6 @@ pub(crate) struct PartitionTransfer<'a> {
     pub(crate) partition: Partition,
     /// Receives the progress reports.
     pub(crate) report: &'a dyn Fn(TransferProgress),
-    /// Whether another owner's records may be pulled yet.
-    pub(crate) may_read: &'a dyn Fn(&NodeId) -> bool,
 }
 
 /// The progress of a transfer, for operators.
@@ -135,34 +132,13 @@ impl<'a> PartitionTransfer<'a> {
         passes: &mut Passes,
         then: ReplicaEvent<'static>,
     ) -> Result<bool, TransferError> {
-        if !self.pull_enough(passes).await? || !self.pay_debts().await? {
+        if !self.pull_enough(passes).await? {
             return Ok(false);
         }
         self.node
             .note(self.ring.epoch, self.partition, then)
             .await?;
         Ok(true)
-    }
-
-    /// Fetches the writes of huge keys that this incoming owner has acknowledged without storing them. A coordinator may
-    /// still count such an acknowledgement, so this node first ends the terms, as after the loss of its disk.
-    async fn pay_debts(&self) -> Result<bool, TransferError> {
-        let (node, ring, partition) = (self.node, self.ring, self.partition);
-        let may_owe = ring.has_strong_rules() && self.row().is_gained_by(&node.me());
-        if !may_owe
-            || !node
-                .records
-                .pulls()
-                .close_debts(partition, ring.move_epoch())
-        {
-            return Ok(true);
-        }
-        let mut ending = TermEnding::default();
-        ending.advance(node, ring, &[partition]).await;
-        let may_read = &|owner: &NodeId| ending.allows(ring, partition, owner);
-        PartitionTransfer { may_read, ..*self }
-            .pull_enough(&mut Passes::new())
-            .await
     }
 
     /// Pulls from as many owners as hold every acknowledged write. Returns `false` if too few answer.
@@ -182,10 +158,6 @@ impl<'a> PartitionTransfer<'a> {
             if *owner == view.me {
                 pulls.from += 1;
                 pulls.whole += usize::from(!view.is_recovering(self.partition));
-                continue;
-            }
-            if !(self.may_read)(owner) {
-                silent.push(owner.as_str());
                 continue;
             }
             let pass = passes.entry(owner.clone()).or_default();

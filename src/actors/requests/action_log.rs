@@ -140,7 +140,6 @@ impl ActionLog {
     /// Starts the log entry of a write.
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
         let name = match write.operation.op.kind() {
-            _ if write.operation.lock_step().is_some_and(|it| !it.writes()) => "get",
             WriteKind::Create => "set",
             WriteKind::Put => "update",
             WriteKind::Delete => "delete",
@@ -170,7 +169,9 @@ impl ActionLog {
             .map_or_else(End::of, |is_found| End {
                 outcome: "success",
                 result: if *is_found { "ok" } else { "not_found" },
-                siblings: Some(usize::from(*is_found)),
+                siblings: Some(usize::from(
+                    *is_found && command.operation != Operation::Delete,
+                )),
                 acks: None,
             });
         operation.write_line(end, command.took.unwrap_or_default());

@@ -14,15 +14,14 @@ use crate::actors::requests::in_flight::{InFlight, RequestPermit};
 use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::Applied;
 use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
+use crate::actors::requests::request::{Applied, Protocol};
 use crate::actors::requests::sample::SampledRequest;
 use crate::actors::requests::shard_coordinator::MOVE_PAUSE;
 use crate::actors::requests::shard_coordinator::{KeyOnShard, ShardAccess};
 use crate::actors::requests::shard_list::EngineLists;
-use crate::actors::requests::strong_coordinator::KeyStrong;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
@@ -56,7 +55,6 @@ pub struct Admission {
     arrivals: u64,
     reads: OpenChunk<KeyRead>,
     writes: OpenChunk<KeyWrite>,
-    strong: OpenChunk<KeyStrong>,
     shard: Option<Rc<ShardAccess>>,
 }
 
@@ -85,7 +83,6 @@ impl Admission {
             arrivals: (salt >> 64) as u64,
             reads: OpenChunk::new(),
             writes: OpenChunk::new(),
-            strong: OpenChunk::new(),
             shard: None,
         }
     }
@@ -117,7 +114,12 @@ impl Admission {
     /// The shard takes the commands of Redis clients only as they were sent.
     fn place_of(&self, write: &Write) -> Result<Option<KeyOnShard>, Failure> {
         match self.on_shard(&write.operation.key, &write.options) {
-            Ok(Some(_)) if !write.operation.op.commands().is_empty() => Err(Failure::Moved),
+            Ok(Some(_))
+                if write.options.protocol == Protocol::Redis
+                    && !write.operation.op.commands().is_empty() =>
+            {
+                Err(Failure::Moved)
+            }
             place => place,
         }
     }
@@ -141,48 +143,28 @@ impl Admission {
         options: &Options,
         is_strong: bool,
     ) -> Instant {
-        let usual = match first_attempt(options) {
+        match first_attempt(options) {
             Some(first) => first + self.deadlines.write,
             None if is_strong => began + self.deadlines.write,
             None => began + time,
-        };
-        let later = options.patient_until.filter(|_| is_strong);
-        later.map_or(usual, |later| later.max(usual))
+        }
     }
 
     fn start_chunks_later(&self, ctx: &mut Context<Self>) {
-        if self.reads.is_empty() && self.writes.is_empty() && self.strong.is_empty() {
+        if self.reads.is_empty() && self.writes.is_empty() {
             ctx.notify(StartChunks);
         }
     }
 
-    fn push_write(
-        &mut self,
-        write: Write,
-        is_strong: bool,
-        deadline: Instant,
-        ends: AnswerTo<WriteAnswer>,
-    ) {
+    fn push_write(&mut self, write: Write, deadline: Instant, ends: AnswerTo<WriteAnswer>) {
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
             id: self.next_request,
             fingerprint: 0,
         };
         let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
-        if is_strong {
-            let write = KeyStrong::write(
-                router,
-                write,
-                anonymous,
-                deadline,
-                ends,
-                KeyWrite::take_over,
-            );
-            self.strong.push(origin, Box::new(write));
-        } else {
-            let write = KeyWrite::new(router, write, anonymous, deadline, ends);
-            self.writes.push(origin, Box::new(write));
-        }
+        let write = KeyWrite::new(router, write, anonymous, deadline, ends);
+        self.writes.push(origin, Box::new(write));
     }
 
     fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
@@ -228,7 +210,6 @@ impl Handler<StartChunks> for Admission {
     fn handle(&mut self, _: StartChunks, _: &mut Self::Context) {
         self.reads.start();
         self.writes.start();
-        self.strong.start();
     }
 }
 
@@ -259,11 +240,9 @@ impl Handler<Read> for Admission {
         } else {
             KeyUse::Read
         };
-        self.router.note_use(&view, &read.key);
         let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
-        // A strong read may need a write.
-        let is_strong = on_shard.is_some() || view.is_strong(&read.key);
+        let is_strong = on_shard.is_some();
         let deadline = self.deadline_of((began, self.deadlines.read), &read.options, is_strong);
         let is_local = home == Ok(None);
         let ends = AnswerTo::new(move |answer, waits| {
@@ -294,9 +273,6 @@ impl Handler<Read> for Admission {
                 let (origin, router) = (ChunkOrigin::of(&read.options), self.router.clone());
                 if let Some(key) = on_shard {
                     key.read(read, deadline, ends);
-                } else if is_strong {
-                    let read = KeyStrong::read(router, read, deadline, ends, KeyRead::take_over);
-                    self.strong.push(origin, Box::new(read));
                 } else {
                     self.reads
                         .push(origin, Box::new(KeyRead::new(router, read, deadline, ends)));
@@ -316,12 +292,10 @@ impl Handler<Write> for Admission {
             Ok(place) => place,
             Err(failure) => return self.refuse_unplaced(write.counted_as(), failure),
         };
-        let (action, is_counted) = (self.actions.write(&write), write.is_counted());
+        let action = self.actions.write(&write);
         let key = write.operation.key.as_bytes();
         let request = SampledRequest::new(write.counted_as(), key, &write.options);
-        let is_admitted = write.options.is_admitted || write.operation.holds_lock();
-        let granted = is_admitted.then(|| self.in_flight.take_anyway().0);
-        let permit = match granted.map_or_else(|| self.take_permit(&request), Ok) {
+        let permit = match self.take_permit(&request) {
             Ok(permit) => permit,
             Err(failure) => return refuse(action, LoggedOperation::write_ends, failure),
         };
@@ -330,8 +304,7 @@ impl Handler<Write> for Admission {
         let (key, sites) = (&write.operation.key, write.options.sites);
         let view = self.router.view();
         let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
-        let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
-        let is_strong = on_shard.is_some() || view.is_strong(key);
+        let is_strong = on_shard.is_some();
         let home = if write.options.needs_strong && !is_strong {
             Err(Failure::NotStrong)
         } else {
@@ -341,7 +314,7 @@ impl Handler<Write> for Admission {
         let is_local = matches!(home, Ok(None)) && sites <= 1;
 
         let mut ends = AnswerTo::new(move |answer, waits| {
-            if !is_counted(&answer) || matches!(answer, Err(Failure::Moved)) {
+            if matches!(answer, Err(Failure::Moved)) {
                 return reply.send(answer);
             }
             let took = began.elapsed();
@@ -355,8 +328,7 @@ impl Handler<Write> for Admission {
             reply.send(answer);
         });
         match (home, self.router.sites().get()) {
-            // A lock never leaves its site. The owners refuse it.
-            (Ok(Some(home)), Some(others)) if write.operation.lock.is_none() => {
+            (Ok(Some(home)), Some(others)) => {
                 let request = (
                     home,
                     HomeRequest::Write(write.operation.into()),
@@ -376,7 +348,7 @@ impl Handler<Write> for Admission {
                 self.start_chunks_later(ctx);
                 match on_shard {
                     Some(key) => key.write(write, deadline, ends),
-                    None => self.push_write(write, is_strong, deadline, ends),
+                    None => self.push_write(write, deadline, ends),
                 }
             }
             (Err(failure), _) => ends.send(Err(failure)),

@@ -125,15 +125,11 @@ impl ReplicaDelivery {
         let (mut this, memory) = (self.clone(), OperationMemory::default());
         this.context.deadline = Instant::now() + CATCH_UP_TIME;
         this.context.claimant = None;
-        // What the source has may be of any term, so it is sent as a repair. The fenced write follows.
-        if this.context.set == OwnerSet::Strong {
-            this.context.set = OwnerSet::Current;
-        }
         let (source, set) = self.source.as_ref().ok_or(Fault::Behind)?;
         // A fallback answers with its hints for all owners, but merges into that for one.
         let known = match this.context.set {
             OwnerSet::Fallback(_) => None,
-            own @ (OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Strong) => {
+            own @ (OwnerSet::Current | OwnerSet::Incoming) => {
                 this.read((&self.to, own), Wanted::Base, &memory).await?
             }
         };

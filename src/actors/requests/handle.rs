@@ -14,29 +14,24 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::request::Protocol;
 use super::shard_coordinator::MOVE_PAUSE;
 use crate::actors::peers::call::ask_reachable;
+use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::answered_command::{AnsweredCommand, KeyPlace};
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::in_flight::InFlight;
-use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
     Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Options, Read, ReadAnswer, Write,
     WriteAnswer, refused_bytes,
 };
-use crate::actors::requests::sample::SampledRequest;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::key_board::KeyBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
-use crate::dynamo::handover::WriteGate;
-use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
-use crate::metrics::operations::{Operation, Outcome};
 use crate::shard::ShardCounts;
 use crate::wire::clock::ClockCodec;
 use crate::wire::removal::FlushReply;
@@ -71,10 +66,10 @@ pub struct NodeHandle {
     turns: Option<Arc<Semaphore>>,
     traffic: Arc<Traffic>,
     sites: Option<Recipient<AwaitSites>>,
-    lock_waiter: Option<LockWaiter>,
+    peers: Option<PeerClient>,
+    in_flight: Option<InFlight>,
     remover: Option<Recipient<FlushAtOwner>>,
     flush_log: Option<FlushLog>,
-    in_flight: Option<InFlight>,
     actions: ActionLog,
 }
 
@@ -150,10 +145,10 @@ impl NodeHandle {
             turns: None,
             traffic: Arc::default(),
             sites: None,
-            lock_waiter: None,
+            peers: None,
+            in_flight: None,
             remover: None,
             flush_log: None,
-            in_flight: None,
             actions: ActionLog::off(),
         }
     }
@@ -179,27 +174,11 @@ impl NodeHandle {
         Self { turns, ..self }
     }
 
-    /// Sets the sample of slow requests to which [`Self::note_lock_wait`] reports.
+    /// Sets the counts and the sample of [`Self::note_command`].
     #[must_use]
     pub fn with_sample_of(self, in_flight: InFlight) -> Self {
         let in_flight = Some(in_flight);
         Self { in_flight, ..self }
-    }
-
-    /// Reports a transaction's wait for a key's lock to the sample of the slowest requests. The wait does not show in
-    /// any of the transaction's own requests.
-    pub fn note_lock_wait(
-        &self,
-        key: &Key,
-        mut options: Options,
-        waited: Duration,
-        outcome: Outcome,
-    ) {
-        options.waited.lock = waited;
-        let request = SampledRequest::new(Operation::Change, key.as_bytes(), &options);
-        if let Some(in_flight) = &self.in_flight {
-            (in_flight.sample()).ended(&request, outcome, Duration::ZERO, None);
-        }
     }
 
     /// Sets the log of [`Self::note_command`].
@@ -240,23 +219,22 @@ impl NodeHandle {
         sites.send(wanted).await.unwrap_or(0)
     }
 
-    /// Sets the waiter through which a transaction waits for a lock at any owner.
+    /// Adds what [`Self::named_clients`] needs.
     #[must_use]
-    pub fn with_lock_waiter(self, waiter: LockWaiter) -> Self {
-        let lock_waiter = Some(waiter);
+    pub fn with_peers(self, peers: PeerClient) -> Self {
         Self {
-            lock_waiter,
+            peers: Some(peers),
             ..self
         }
     }
 
     /// The Redis clients that have a name, of each other member that answers.
     pub async fn named_clients(&self, view: &View) -> Vec<(NodeId, Option<Vec<NamedClient>>)> {
-        let (Some(waiter), Some(ring)) = (&self.lock_waiter, &view.ring) else {
+        let (Some(peers), Some(ring)) = (&self.peers, &view.ring) else {
             return Vec::new();
         };
         ask_reachable(
-            (&waiter.peers, self.boards.health()),
+            (peers, self.boards.health()),
             (ring, &view.me),
             CLIENTS_PATH,
         )
@@ -266,14 +244,6 @@ impl NodeHandle {
     /// The keys that an operator should look at.
     pub fn noted_keys(&self) -> &KeyBoard {
         self.boards.keys()
-    }
-
-    /// Waits at the key's deciding owner for the release of a lock. Returns whether the transaction has waited there.
-    pub(super) async fn await_release(&self, wait: &LockWait, view: &View) -> bool {
-        let Some(waiter) = &self.lock_waiter else {
-            return false;
-        };
-        waiter.wait(wait, view, self.boards.health()).await == Some(true)
     }
 
     /// Adds what [`Self::flush_at_owner`] and [`Self::announce_flush`] need.
@@ -304,22 +274,6 @@ impl NodeHandle {
         self.boards.caches()
     }
 
-    /// Whether full disks leave too few members for a write with this quorum. Any member can stand in for an owner.
-    pub fn are_disks_full(&self, view: &View, quorum: usize) -> bool {
-        let Some(ring) = &view.ring else { return false };
-        let needed = quorum.min(ring.replicas).min(ring.members.len());
-        let mut members = ring
-            .members
-            .iter()
-            .map(|it| self.boards.health().of(&it.id));
-        // A member that is marked down takes writes only as an owner, so it counts only if every member owns every key.
-        let all_are_owners = ring.members.len() <= ring.replicas;
-        let asked =
-            (members.clone()).filter(|it| it.is_reachable() || all_are_owners && !it.is_lost());
-        let with_space = asked.filter(|it| !it.is_full());
-        with_space.take(needed).count() < needed && members.any(|it| it.is_full())
-    }
-
     /// The node's bytes in flight.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
@@ -347,18 +301,9 @@ impl NodeHandle {
         self.turns.as_ref()?.acquire().await.ok()
     }
 
-    pub fn has_shard(&self) -> bool {
-        self.boards.has_shard()
-    }
-
     /// The time by which values expire.
     pub fn time(&self) -> &ClusterTime {
         self.boards.time()
-    }
-
-    /// The gate that a transaction passes before it asks for a lock.
-    pub fn gate(&self) -> &WriteGate {
-        &self.boards.handovers().gate
     }
 
     /// Returns when the node is ready, or its time to start has passed.
@@ -405,13 +350,9 @@ impl NodeHandle {
     /// Writes a key. A refusal shows the key's values, so a large one is held back as a read is.
     pub async fn write(&self, mut write: Write) -> Result<WriteAnswer, Failure> {
         write.options.waited.queue();
-        let _turn = if write.operation.holds_lock() {
-            None
-        } else {
-            self.turn().await
-        };
+        let _turn = self.turn().await;
         let answers = &self.traffic.answers;
-        let may_move = self.has_shard() && write.options.protocol == Protocol::Http;
+        let may_move = write.options.protocol == Protocol::Http;
         let outcome = loop {
             let again = may_move.then(|| write.clone());
             match (

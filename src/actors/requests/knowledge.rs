@@ -7,12 +7,9 @@ use tokio::time::Instant;
 
 use super::replica_router::ReplicaRouter;
 use crate::dynamo::coordinator::Knowledge;
-use crate::dynamo::coordinator::StrongKnowledge;
-use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::version::Term;
 
 /// A worker's router, and the moment from which one request counts its time.
 pub(super) struct RequestKnowledge {
@@ -40,10 +37,6 @@ impl RequestKnowledge {
 impl Knowledge for RequestKnowledge {
     fn view(&self) -> Arc<View> {
         self.router.view()
-    }
-
-    fn gate(&self) -> &WriteGate {
-        &self.router.handovers().gate
     }
 
     fn elapsed(&self) -> Duration {
@@ -100,23 +93,5 @@ impl Knowledge for RequestKnowledge {
 
     fn hedge_delay(&self) -> Duration {
         self.router.hedge_delay()
-    }
-}
-
-impl StrongKnowledge for RequestKnowledge {
-    fn term(&self, partition: Partition) -> Term {
-        self.router.terms().term(partition)
-    }
-
-    fn has_lost(&self, node: &NodeId) -> bool {
-        self.router.has_lost(node)
-    }
-
-    fn is_full(&self, node: &NodeId) -> bool {
-        self.router.is_full(node)
-    }
-
-    fn estimated_time(&self) -> u64 {
-        self.router.time().estimate()
     }
 }

@@ -158,13 +158,7 @@ impl ListCoordinator {
         loop {
             let view = self.router.view();
             let ring = view.ring_to_serve().ok_or(Failure::NotServing)?;
-            // Fewer owners could all lack a strong key.
-            let is_strong = ring.has_strong_keys_within(&range.prefix);
-            let least = if is_strong { ring.replicas / 2 + 1 } else { 1 };
-            let mut survey = Survey::new(
-                ring,
-                self.router.read_quorum(self.list.options.quorum).max(least),
-            );
+            let mut survey = Survey::new(ring, self.router.read_quorum(self.list.options.quorum));
             match self.ask(ring, range, &mut survey).await {
                 Ok(()) => return Ok(merge(&survey)),
                 Err(_) if self.router.view().epoch() > ring.epoch && restarts < MAX_RESTARTS => {
@@ -311,9 +305,7 @@ impl ListCoordinator {
         }
         let has_passed = |end: &u64| self.router.time().now().is_none_or(|now| *end <= now);
         let is_over = |found: &&KeyFound| found.expiries.iter().flatten().any(has_passed);
-        // Owners may agree on a state of a strong key that is not settled.
-        let must_read = with_values || self.router.view().is_strong(&key);
-        let agreed = candidate.agreed.as_ref().filter(|_| !must_read);
+        let agreed = candidate.agreed.as_ref().filter(|_| !with_values);
         if let Some(agreed) = agreed.filter(|agreed| !is_over(agreed)) {
             return Ok(Some(Listed {
                 key,

@@ -42,7 +42,7 @@ async fn summary(node: &NodeHandle, key: Key, trace: TraceId) -> Option<(i64, u6
         .into(),
     ];
     let write = Write {
-        operation: write_of(key, &commands, None),
+        operation: write_of(key, &commands),
         options: Options::new(trace),
     };
     let returned = node.write(write).await.ok()?.returned;

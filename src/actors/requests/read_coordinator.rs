@@ -12,13 +12,11 @@ use slog::{debug, warn};
 use tokio::time::Instant;
 
 use super::request::Applied;
-use super::strong_coordinator::KeyStrong;
 use crate::actors::requests::calls::PendingCalls;
 use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
-use crate::actors::requests::other_sites::home_of;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, ReadAnswer};
@@ -33,8 +31,6 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, Wanted};
-use crate::dynamo::sites::KeyUse;
-use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::split::encode_briefly;
 use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
 
@@ -56,8 +52,8 @@ pub struct KeyRead {
     latest: Option<(Bytes, State)>,
     memory: OperationMemory,
     purpose: ReadPurpose,
-    /// The client's read, if its key is strong or must be. Another coordinator then takes it over.
-    strong: Option<Box<Read>>,
+    /// Why the ring does not answer a client's read: its key waits for the upgrade, or is ordinary and must be strong.
+    refusal: Option<Failure>,
     /// The epoch in which keys had last changed their engine when it began.
     switched: u64,
     /// The time by which values have expired, if it is not the cluster time.
@@ -101,16 +97,6 @@ impl KeyRead {
         Self::with(router, read, (purpose, needed), deadline, reply.into())
     }
 
-    /// Runs a read whose key has just stopped being strong.
-    pub(super) fn take_over(
-        router: ReplicaRouter,
-        read: Read,
-        deadline: Instant,
-        reply: AnswerTo<ReadAnswer>,
-    ) {
-        Self::new(router, read, deadline, reply).start();
-    }
-
     /// Runs a read outside the admission, and waits for its answer.
     pub async fn run(
         router: ReplicaRouter,
@@ -149,11 +135,11 @@ impl KeyRead {
         Self { now, ..self }
     }
 
-    /// If `is_wanted`, reads a strong key like an ordinary one. The answer is then what this site's owners have, which
-    /// may be outdated, or be replaced later.
+    /// If `is_wanted`, reads a former strong key like an ordinary one. The answer is then what this site's owners have,
+    /// which may be outdated.
     #[must_use]
     pub fn of_copies(mut self, is_wanted: bool) -> Self {
-        self.strong.take_if(|_| is_wanted);
+        self.refusal.take_if(|_| is_wanted);
         self
     }
 
@@ -185,12 +171,13 @@ impl KeyRead {
             deadline: node.since_start(deadline),
         };
         let machine = Box::new(ReadMachine::start(settings, &node, &mut commands));
-        let is_strong = read.options.needs_strong || machine.view().is_strong(&read.key);
-        let is_for_write = matches!(purpose, ReadPurpose::Write { .. });
+        let is_former = machine.view().is_strong(&read.key);
+        let refusal = (is_former.then_some(Failure::Moved))
+            .or(read.options.needs_strong.then_some(Failure::NotStrong));
         Self {
             switched: machine.view().key_table().switched,
             machine,
-            strong: (is_strong && !is_for_write).then(|| Box::new(read.clone())),
+            refusal,
             log: node.router.request_log(&read.options),
             waits: WaitLedger::new(Awaited::Replicas, node.at(Duration::ZERO)),
             node,
@@ -428,20 +415,10 @@ impl KeyOperation for KeyRead {
     type Event = ReadArrival;
 
     fn begin(&mut self) {
-        let router = &self.node.router;
-        if let Some((read, reply)) =
-            (self.strong.take()).and_then(|it| Some((it, self.reply.take()?)))
-        {
-            let home = home_of(&router.view(), &read.key, KeyUse::Read, &read.options);
-            if let (Ok(Some(home)), Some(sites)) = (home, router.sites().get()) {
-                let request = HomeRequest::Read(read.key, read.wanted);
-                let request = (home, request, &read.options);
-                return sites.forward(request, self.deadline, HomeAnswer::of_read, reply);
-            }
-            KeyStrong::read(router.clone(), *read, self.deadline, reply, Self::take_over).start();
-            return;
+        match (self.refusal.take()).and_then(|it| Some((it, self.reply.take()?))) {
+            Some((refusal, reply)) => reply.send(Err(refusal)),
+            None => self.carry_out(),
         }
-        self.carry_out();
     }
 
     fn calls(&mut self) -> &mut PendingCalls<ReadArrival> {

@@ -19,19 +19,15 @@ use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::cluster_time::ClusterTime;
-use crate::actors::view::handover_board::HandoverBoard;
 use crate::actors::view::health::Health;
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::standing::StandingView;
-use crate::actors::view::term_board::TermBoard;
-use crate::dynamo::coordinator::{Failure, WriteOperation};
 use crate::dynamo::health::{Hedge, Reachability, RetryBudget};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
-use crate::dynamo::update::WriteKind;
 use crate::limits::BytePool;
 use crate::wire::trace::TraceId;
 
@@ -96,8 +92,6 @@ struct RouterState {
     /// Partitions that were read from their incoming owners, and the epoch of the move.
     flipped: RefCell<(u64, BTreeSet<Partition>)>,
     catch_ups: RefCell<CatchUps>,
-    /// For each holder, the requests on strong keys that the next call to it confirms.
-    confirmed: ByNode<RefCell<Vec<u128>>>,
     sites: OnceCell<OtherSites>,
     log: Logger,
 }
@@ -145,7 +139,6 @@ impl ReplicaRouter {
             sampling: Cell::new((ASK_ALL_EVERY, Instant::now())),
             flipped: RefCell::default(),
             catch_ups: RefCell::default(),
-            confirmed: ByNode(RefCell::default()),
             sites: OnceCell::new(),
             log,
         }))
@@ -169,48 +162,6 @@ impl ReplicaRouter {
     /// The time by which values expire.
     pub fn time(&self) -> &ClusterTime {
         self.0.shared.boards.time()
-    }
-
-    /// The board with the gate for ordered writes, and with the owners that such writes have skipped
-    /// without a handover.
-    pub fn handovers(&self) -> &HandoverBoard {
-        self.0.shared.boards.handovers()
-    }
-
-    /// The holders of the partitions.
-    pub(super) fn terms(&self) -> &TermBoard {
-        self.0.shared.boards.terms()
-    }
-
-    /// Gives `job` the ids of the requests that the next call to this holder confirms.
-    pub(super) fn with_confirmed<T>(
-        &self,
-        holder: &NodeId,
-        job: impl FnOnce(&mut Vec<u128>) -> T,
-    ) -> T {
-        (self.0.confirmed).look_at(holder, RefCell::default, |it| job(&mut it.borrow_mut()))
-    }
-
-    /// Notes a client's use of a key, for its cache rule.
-    pub(super) fn note_use(&self, view: &View, key: &Key) {
-        let boards = &self.0.shared.boards;
-        (boards.caches()).note_use(view, key, || boards.time().estimate());
-    }
-
-    /// Refuses a write that may add to a full cache. A transaction is refused before its commit instead.
-    pub(super) fn admit_to_cache(
-        &self,
-        view: &View,
-        write: &WriteOperation,
-    ) -> Result<(), Failure> {
-        // Only a change is noted as a use. A write of a whole value carries its own timestamp, which counts as its use.
-        if write.op.kind() == WriteKind::Change {
-            self.note_use(view, &write.key);
-        }
-        let refusal = self.0.shared.boards.caches().refusal(view, &write.key);
-        let needs_space = || !write.has_allowance && write.op.may_grow();
-        let refusal = refusal.filter(|_| write.lock_step().is_none() && needs_space());
-        refusal.map_or(Ok(()), |why| Err(Failure::CacheFull(why)))
     }
 
     /// The replica on a node.

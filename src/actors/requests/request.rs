@@ -15,7 +15,7 @@ use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::{State, Unfit, ValueType, Wanted};
 use crate::dynamo::sites::SiteName;
-use crate::dynamo::update::{IntentStep, LockStep, RefusalKind, WriteKind};
+use crate::dynamo::update::{RefusalKind, WriteKind};
 use crate::metrics::counter::labels;
 use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::home::{HomeAnswer, HomeCall};
@@ -56,10 +56,6 @@ pub struct Options {
     pub user: Option<Arc<str>>,
     /// How long the request waited before its admission. The report of slow requests shows this.
     pub waited: EarlierWaits,
-    /// A later deadline than the usual one, if the key is strong.
-    pub patient_until: Option<tokio::time::Instant>,
-    /// Whether the write belongs to a transaction that has a lock. The limit on requests in flight does not refuse it.
-    pub is_admitted: bool,
     /// Whether it is sent again since its key was moving. Its deadline then counts from its first attempt.
     pub has_met_move: bool,
 }
@@ -72,8 +68,6 @@ impl Options {
             strict: false,
             needs_strong: false,
             monotonic: false,
-            patient_until: None,
-            is_admitted: false,
             has_met_move: false,
             sites: 1,
             protocol: Protocol::Http,
@@ -119,27 +113,13 @@ pub struct Write {
 }
 
 impl Write {
-    /// What metrics and logs count it as. Taking a lock is the read of a transaction.
+    /// What metrics and logs count it as.
     pub(super) fn counted_as(&self) -> Operation {
         match self.operation.op.kind() {
-            _ if self.operation.lock_step().is_some_and(|it| !it.writes()) => Operation::Get,
             WriteKind::Create => Operation::Create,
             WriteKind::Put => Operation::Put,
             WriteKind::Delete => Operation::Delete,
             WriteKind::Change => Operation::Change,
-        }
-    }
-
-    /// Tells whether an outcome counts at all. The leases and the waits of a transaction do not.
-    pub(super) fn is_counted(&self) -> fn(&Result<WriteAnswer, Failure>) -> bool {
-        match self.operation.lock_step() {
-            None => |_| true,
-            Some(step) if step.is_about_lease() => |_| false,
-            // The commit of a strong key counts once, with its intent.
-            Some(LockStep::Intent(step)) if !matches!(step, IntentStep::Prepare { .. }) => {
-                |answer| !matches!(answer, Ok(_) | Err(Failure::Locked(_)))
-            }
-            Some(_) => |answer| !matches!(answer, Err(Failure::Locked(_))),
         }
     }
 }
@@ -302,9 +282,7 @@ impl From<&Failure> for Outcome {
             Failure::QuorumNotMet(..) | Failure::Contested(_) | Failure::NoMajority(..) => {
                 Self::QuorumNotMet
             }
-            Failure::DeadlineExceeded(_) | Failure::SitesLate | Failure::Locked(_) => {
-                Self::DeadlineExceeded
-            }
+            Failure::DeadlineExceeded(_) | Failure::SitesLate => Self::DeadlineExceeded,
             Failure::Overloaded => Self::Overloaded,
             Failure::NotServing
             | Failure::TimeUnknown

@@ -40,8 +40,8 @@ pub(super) struct SampledRequest {
     pub(super) key: Bytes,
     protocol: Protocol,
     trace: TraceId,
-    /// How long the request waited for admission, and how long for a lock, before it began.
-    earlier: [Duration; 2],
+    /// How long the request waited for admission before it began.
+    earlier: Duration,
 }
 
 /// One of the slowest requests.
@@ -164,15 +164,14 @@ impl RequestSample {
         ran: Duration,
         waits: Option<&WaitLedger>,
     ) {
-        let (ended, [admission, lock]) = (request.began + ran, request.earlier);
-        let (period, took) = (self.period_at(ended), admission + lock + ran);
+        let (ended, admission) = (request.began + ran, request.earlier);
+        let (period, took) = (self.period_at(ended), admission + ran);
         if !self.is_slow(ended, took) {
             return;
         }
         let whole = WaitLedger::new(Awaited::Replicas, request.began);
         let mut split = waits.unwrap_or(&whole).split_at(ended);
         split.add(Awaited::Admission, admission);
-        split.add(Awaited::Lock, lock);
         let request = SampledRequest {
             key: Bytes::copy_from_slice(&request.key),
             ..*request
@@ -234,8 +233,7 @@ impl RequestSample {
                  took,
                  split,
              }| {
-                let [admission_us, lock_us, deciding_owner_us, replicas_us] =
-                    split.parts.map(micros);
+                let [admission_us, deciding_owner_us, replicas_us] = split.parts.map(micros);
                 SlowRequest {
                     key: sampled(&request.key),
                     protocol: request.protocol.as_str().to_owned(),
@@ -246,7 +244,6 @@ impl RequestSample {
                     age_ms: micros(now.duration_since(ended)) / 1000,
                     waits: Some(SlowWaits {
                         admission_us,
-                        lock_us,
                         deciding_owner_us,
                         replicas_us,
                         slowest_node: split.slowest.map(|(_, node)| node.to_string()),

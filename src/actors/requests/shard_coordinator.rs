@@ -23,6 +23,7 @@ use crate::actors::shard::forwarder::{Forward, Forwarded, ShardForwarder};
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::off_worker::off_worker;
 use crate::commands::reply::RespReply;
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
@@ -175,6 +176,21 @@ impl ShardAccess {
         page.map_err(Failure::without_effect)
     }
 
+    /// Runs commands on a key, each as a request of its own. The answer has only their results.
+    async fn run_each(
+        &self,
+        name: ShardKeyName,
+        commands: &[KeyCommand],
+        deadline: Instant,
+    ) -> Result<WriteAnswer, Failure> {
+        let mut answer = WriteAnswer::default();
+        for command in commands {
+            let request = ShardRequest::OnKey(name.clone(), command.clone().into());
+            (answer.returned).push(self.ask(request, deadline, |it, _| Ok(it)).await?);
+        }
+        Ok(answer)
+    }
+
     /// Runs a request, and makes the answer from its reply.
     pub async fn ask<R: DeserializeOwned, T: Send + 'static>(
         &self,
@@ -238,6 +254,9 @@ impl KeyOnShard {
         let Self { access, name } = self;
         let operation = write.operation;
         let writing = async move {
+            if let commands @ [_, ..] = operation.op.commands() {
+                return access.run_each(name, commands, deadline).await;
+            }
             let request = VersionedRequest::write(name, access.id(deadline).await?, &operation)?;
             let answer = move |reply: VersionedReply, acks| reply.into_write(&operation, acks);
             let request = ShardRequest::Versioned(request.into());

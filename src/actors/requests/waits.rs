@@ -14,15 +14,12 @@ use crate::dynamo::ring::Placement;
 pub struct EarlierWaits {
     /// When the request began to wait for admission.
     pub queued: Option<Instant>,
-    /// How long the request waited for a lock before it began to wait for admission.
-    pub lock: Duration,
 }
 
 /// What an operation waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Awaited {
     Admission,
-    Lock,
     DecidingOwner,
     Replicas,
 }
@@ -31,7 +28,7 @@ pub(super) enum Awaited {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct WaitSplit {
     /// The total time of each kind of wait, in the order of the variants of [`Awaited`].
-    pub(super) parts: [Duration; 4],
+    pub(super) parts: [Duration; 3],
     /// The longest single wait for a node.
     pub(super) slowest: Option<(Duration, NodeId)>,
 }
@@ -55,10 +52,10 @@ impl EarlierWaits {
         self.queued.get_or_insert_with(Instant::now);
     }
 
-    /// How long a request waited for admission and for a lock, given the time of its admission.
-    pub(super) fn until(self, admitted: Instant) -> [Duration; 2] {
+    /// How long a request waited for admission, given the time of its admission.
+    pub(super) fn until(self, admitted: Instant) -> Duration {
         let queued = self.queued.unwrap_or(admitted);
-        [admitted.saturating_duration_since(queued), self.lock]
+        admitted.saturating_duration_since(queued)
     }
 }
 
@@ -95,11 +92,6 @@ impl WaitLedger {
             self.ended = self.split_at(now);
             (self.awaited, self.since, self.node) = (awaited, now, node.cloned());
         }
-    }
-
-    /// Counts the current wait as a wait for a lock, because the awaited node has reported a lock.
-    pub(super) fn note_lock(&mut self) {
-        (self.awaited, self.node) = (Awaited::Lock, None);
     }
 
     /// Notes the end of a call. A wait is attributed to the node whose call ended last.
@@ -181,8 +173,6 @@ mod tests {
         advance(ms(1)).await;
         ledger.begin(Awaited::DecidingOwner, Some(&id("a")));
         advance(ms(2)).await;
-        ledger.note_lock();
-        advance(ms(500)).await;
         ledger.begin(Awaited::DecidingOwner, Some(&id("a")));
         advance(ms(30)).await;
         ledger.begin(Awaited::Replicas, None);
@@ -194,7 +184,7 @@ mod tests {
             ledger.note_call(&id(node), true);
         }
         let split = ledger.split_at(Instant::now());
-        assert_eq!(split.parts, [1, 502, 30, 40].map(ms));
+        assert_eq!(split.parts, [1, 32, 40].map(ms));
         assert_eq!(split.slowest, Some((ms(40), id("c"))));
     }
 }

@@ -17,8 +17,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::hints::MissedWrite;
-use super::request::WriteOperation;
-use super::strong_coordinator::{KeyStrong, random_id};
 use crate::actors::requests::calls::{CallLimit, PendingCalls};
 use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::{KeyOperation, handle_events};
@@ -148,40 +146,9 @@ impl KeyWrite {
                 }
                 WriteCommand::Answer(answer) => self.answer(answer),
                 WriteCommand::Hint(missed) => self.hint(missed),
-                WriteCommand::PassedOver(owner) => {
-                    self.node.router.handovers().note_passed_over(owner);
-                }
-                WriteCommand::Reroute(operation) => self.reroute(*operation),
             }
         }
         self.commands = commands;
-    }
-
-    fn reroute(&mut self, operation: WriteOperation) {
-        let (router, options) = (self.node.router.clone(), self.read.options.clone());
-
-        if let Some(reply) = self.reply.take() {
-            let write = Write { operation, options };
-            KeyStrong::write(
-                router,
-                write,
-                random_id(),
-                self.deadline,
-                reply,
-                Self::take_over,
-            )
-            .start();
-        }
-    }
-
-    /// Runs a write whose key has just stopped being strong. No holder has stored it.
-    pub(super) fn take_over(
-        router: ReplicaRouter,
-        write: Write,
-        deadline: Instant,
-        reply: AnswerTo<WriteAnswer>,
-    ) {
-        Self::new(router, write, random_id(), deadline, reply).start();
     }
 
     fn context(&self, target: &ReplicaTarget, epoch: u64, until: Duration) -> ReplicaContext {
@@ -349,7 +316,6 @@ impl KeyWrite {
     fn note_wait(&mut self, event: &WriteEvent) {
         match (event, &self.decider) {
             _ if self.reply.is_none() => {}
-            (WriteEvent::Decided(Err(Fault::Locked(_))), _) => self.waits.note_lock(),
             (WriteEvent::Decided(reply), Some((decider, _))) => {
                 self.waits.note_call(decider, reply.is_ok());
             }

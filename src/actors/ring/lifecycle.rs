@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{
-    Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
-    ResponseFuture, WrapFuture,
+    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, ResponseFuture,
+    WrapFuture,
 };
 use slog::{Logger, debug, error, info, warn};
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -25,7 +25,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::waiting::{WaitLog, ignored_setting};
-use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
@@ -61,8 +60,6 @@ pub struct LifecycleParts {
     pub dice: fn() -> u64,
     /// Receives the reason if this node cannot join.
     pub exit: mpsc::Sender<Refusal>,
-    /// Runs the handover that precedes a new ring.
-    pub handovers: Addr<HandoverKeeper>,
     pub shard: Option<ShardHandle>,
 }
 
@@ -351,9 +348,8 @@ impl Lifecycle {
         };
         info!(self.node.log, "proposing a ring change"; "quorate.ring.epoch" => epoch);
         let (node, ballots) = (self.node.clone(), self.ballots.clone());
-        let handovers = self.parts.handovers.clone();
         actix::spawn(async move {
-            let end = propose(&node, ring, (&ballots, &handovers), change).await;
+            let end = propose(&node, ring, &ballots, change).await;
             me.do_send(ProposalEnded(end));
         });
     }

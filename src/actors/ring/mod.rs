@@ -3,7 +3,6 @@
 //! These actors store and send what `dynamo::membership` decides. Retries and timing can change
 //! here alone; what they store must stay readable for later versions.
 
-pub mod handover_keeper;
 pub mod lifecycle;
 pub mod node_context;
 pub mod proposal;

@@ -32,8 +32,6 @@ use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Departure;
 use crate::dynamo::ring::Member;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::terms::{TermCall, TermReport};
-use crate::wire::strong::TERMS_PATH;
 
 /// The timeout for the ping of a former member.
 const PING_TIME: Duration = Duration::from_secs(1);
@@ -125,22 +123,6 @@ impl NodeContext {
             answer.await.is_ok().then(|| member.id.clone())
         });
         join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    /// Exchanges terms with another node. `None` if it does not answer in time.
-    pub(crate) async fn ask_terms(
-        &self,
-        member: &Member,
-        call: &TermCall,
-        time: Duration,
-    ) -> Option<TermReport> {
-        let cluster = self.view.load().ring.as_ref()?.cluster;
-        let (to, body) = (
-            To::node(Some(cluster), &member.id),
-            rmp_serde::to_vec_named(call).ok()?,
-        );
-        let answer = (self.peers).post(&member.addresses.peer, TERMS_PATH, body, to, time);
-        rmp_serde::from_slice(&answer.await.ok()?).ok()
     }
 
     /// Merges another owner's states into this node's records.

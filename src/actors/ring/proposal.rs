@@ -5,30 +5,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Addr, Context, Handler, Message};
+use actix::{Actor, Context, Handler, Message};
 use futures_util::future::{join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::de::DeserializeOwned;
 use slog::{debug, error};
 
 use crate::actors::peers::client::To;
-use crate::actors::ring::handover_keeper::{HandoverKeeper, HoldRound, PausedWrites};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::{Accept, Predict, RingKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError};
-use crate::dynamo::handover::PlannedStep;
 use crate::dynamo::membership::promise::{Ballot, Loss, Proposer, ProposerStep, Unreachable};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Member, Ring, plan};
-use crate::dynamo::terms::{RuleProgress, TermCall, TermTable};
+use crate::dynamo::ring::{Change, Member, Ring};
 use crate::wire::membership::VoteCall;
 use crate::wire::ring::encode_ring;
 
 /// The timeout of a vote, including the time to store it.
 const PHASE_TIME: Duration = Duration::from_secs(3);
-
-/// How long the members may take to confirm that a change of the strong rules may be put in force.
-const COMPARED_TIME: Duration = Duration::from_millis(500);
 
 /// The highest ballot that this node has used or seen. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -55,19 +49,19 @@ impl Ballots {
 pub(super) async fn propose(
     node: &NodeContext,
     ring: Arc<Ring>,
-    (ballots, handovers): (&Ballots, &Addr<HandoverKeeper>),
+    ballots: &Ballots,
     change: Change,
 ) -> Result<(), Loss> {
     let ballot = ballots.next(node.me());
     let mut proposer = Proposer::new(ring.clone(), ballot, change).map_err(Loss::CannotFollow)?;
-    let decided = decide(node, (&ring, handovers), &mut proposer).await;
-    let (next, mine, paused) = decided.inspect_err(|loss| ballots.note(loss))?;
+    let decided = decide(node, &mut proposer).await;
+    let (next, mine) = decided.inspect_err(|loss| ballots.note(loss))?;
     for (member, theirs) in proposer.dissent() {
         error!(node.log, "a member computed a different ring"; "quorate.peer" => %member,
             "quorate.ring.refused_hash" => %theirs);
     }
     let current = next.epoch;
-    publish(node, &ring, next, paused).await;
+    publish(node, &ring, next).await;
     if mine {
         Ok(())
     } else {
@@ -75,13 +69,8 @@ pub(super) async fn propose(
     }
 }
 
-/// Returns the decided ring, whether that ring is the proposer's own, and the guard that pauses the affected writes.
-/// The handover runs between the two phases of the vote, since the first phase may find another node's proposal.
-async fn decide(
-    node: &NodeContext,
-    (before, handovers): (&Ring, &Addr<HandoverKeeper>),
-    proposer: &mut Proposer,
-) -> Result<(Ring, bool, Option<PausedWrites>), Loss> {
+/// Returns the decided ring, and whether that ring is the proposer's own.
+async fn decide(node: &NodeContext, proposer: &mut Proposer) -> Result<(Ring, bool), Loss> {
     let mut call = VoteCall {
         epoch: proposer.epoch(),
         ballot: proposer.ballot().clone(),
@@ -92,44 +81,13 @@ async fn decide(
     let ProposerStep::Accept(proposal) = step else {
         return Err(Loss::NoMajority);
     };
-    let next = plan(Some(before), &proposal.change).map_err(Loss::CannotFollow)?;
-    let paused = handovers.send(HoldRound(PlannedStep::Ring(next.into())));
-    let paused = paused.await.ok();
-    if call.proposal == proposal
-        && proposal.change == Change::SettleStrong
-        && !all_have_compared(node, before).await
-    {
-        return Err(Loss::NoMajority);
-    }
     call.proposal = proposal;
     let phase = ("/peer/v1/accept", Accept(call.clone()));
     let step = poll(node, proposer, &call, phase, Proposer::on_accept).await?;
     let ProposerStep::Committed { ring, mine } = step else {
         return Err(Loss::NoMajority);
     };
-    Ok((*ring, mine, paused))
-}
-
-/// Whether every member still reports that it has compared the keys of the pending rules. This is asked while the gates
-/// are closed, since a takeover up to that moment may have left a write of a dead holder, which would then merge.
-async fn all_have_compared(node: &NodeContext, ring: &Ring) -> bool {
-    let call = TermCall {
-        epoch: ring.epoch,
-        begun: TermTable::clone(&node.boards.terms().begun()),
-        asked: TermTable::default(),
-    };
-    let (me, promises) = (node.me(), node.records.promises().load().promises.clone());
-    let own = node
-        .boards
-        .terms()
-        .settlement()
-        .progress(ring.epoch, &promises);
-    let others = ring.members.iter().filter(|it| it.id != me);
-    let reports = join_all(others.map(|it| node.ask_terms(it, &call, COMPARED_TIME))).await;
-    let mut progress = reports
-        .into_iter()
-        .map(|it| it.filter(|it| it.epoch == ring.epoch).map(|it| it.progress));
-    own == RuleProgress::Compared && progress.all(|it| it == Some(RuleProgress::Compared))
+    Ok((*ring, mine))
 }
 
 /// Runs one phase: counts the acceptors' votes as they arrive, until they decide it. Other nodes
@@ -186,18 +144,14 @@ async fn ask<R: DeserializeOwned>(
 /// Installs the committed ring, and sends it to all old and new members at the same time. Requests
 /// between nodes with different rings are retried. A member that misses the ring gets it with the
 /// next batch or greeting.
-async fn publish(node: &NodeContext, before: &Ring, next: Ring, paused: Option<PausedWrites>) {
+async fn publish(node: &NodeContext, before: &Ring, next: Ring) {
     let body = encode_ring(&next);
     let gone = before
         .members
         .iter()
         .filter(|m| next.member(&m.id).is_none());
     let members: Vec<Member> = next.members.iter().chain(gone).cloned().collect();
-    let own = async {
-        let installed = node.ring_keeper.send(InstallRing(next)).await;
-        drop(paused);
-        installed
-    };
+    let own = node.ring_keeper.send(InstallRing(next));
     let (own, ()) = join(own, send_ring(node, before, &members, body.ok())).await;
     if let Ok(Err(why)) = own {
         error!(node.log, "installing the committed ring failed"; "error.message" => %why);

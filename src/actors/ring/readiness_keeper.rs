@@ -7,6 +7,7 @@ use actix::prelude::{Actor, AsyncContext, Context, Handler};
 use arc_swap::ArcSwapOption;
 use slog::{error, info};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::actors::requests::handle::Readiness;
 use crate::actors::ring::lifecycle::Drain;
@@ -20,6 +21,9 @@ use crate::wire::clock::ClockCodec;
 /// How often readiness is computed. Health checks come once a second.
 const INTERVAL: Duration = Duration::from_millis(200);
 
+/// How long a node that has just started waits for the cluster's time, which writes with a lifetime need.
+const TIME_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Publishes readiness and the clock codec.
 pub struct ReadinessKeeper {
     node: NodeContext,
@@ -28,6 +32,8 @@ pub struct ReadinessKeeper {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Sender<Readiness>,
     draining: bool,
+    /// The end of the wait for the cluster's time, once that has begun.
+    awaits_time_until: Option<Instant>,
     /// The keys of the current clock codec.
     keys: Arc<ClusterKeys>,
 }
@@ -47,17 +53,30 @@ impl ReadinessKeeper {
             clocks,
             readiness,
             draining: false,
+            awaits_time_until: None,
         }
     }
 
     fn update(&mut self) {
         self.renew_clocks();
-        let now = self.readiness();
+        let now = match self.readiness() {
+            Readiness::Ready if self.awaits_time() => Readiness::Pending,
+            other => other,
+        };
         let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
         if self.readiness.send_if_modified(replace) {
             info!(self.node.log, "readiness changed";
                 "event.action" => "readiness-changed", "quorate.readiness" => now.as_str());
         }
+    }
+
+    fn awaits_time(&mut self) -> bool {
+        let now = Instant::now();
+        let until = self.awaits_time_until.get_or_insert(now + TIME_PATIENCE);
+        if self.node.boards.time().now().is_some() {
+            *until = now;
+        }
+        now < *until
     }
 
     /// Rebuilds the clock codec when the secrets change. The first secret signs clocks, and all of
@@ -87,11 +106,10 @@ impl ReadinessKeeper {
         }
     }
 
-    /// Whether the rollback check has ended, no partition needs recovery, and the node has taken its partitions back.
+    /// Whether the rollback check has ended, and no partition needs recovery.
     fn is_whole(&self) -> bool {
         let view = self.node.view.load();
-        let decides = self.node.boards.handovers().gate.decides();
-        decides && !view.doubtful && view.recovering().next().is_none()
+        !view.doubtful && view.recovering().next().is_none()
     }
 
     /// Whether W nodes are reachable, this one included. They suffice for a default write of any key
@@ -150,13 +168,11 @@ impl Handler<Drain> for ReadinessKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::ring::handover_keeper::HandoverKeeper;
     use crate::actors::view::boards::NodeBoards;
     use crate::actors::view::cluster_time::ClusterTime;
     use crate::actors::view::standing::{Standing, StandingPublisher};
     use crate::clock::reading;
     use crate::dynamo::fixture::id;
-    use crate::dynamo::handover::HandoverMachine;
     use crate::security::secret::Secret;
     use crate::security::watched::Watched;
     use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
@@ -179,8 +195,6 @@ mod tests {
                 boards: NodeBoards::new(time.clone()),
                 ..node.context()
             };
-            let machine = HandoverMachine::new(context.boards.handovers().gate.clone());
-            let _handovers = HandoverKeeper::new(context.clone(), machine).start();
             let (tell, readiness) = watch::channel(Readiness::New);
             let keys = Watched::fixed(ClusterKeys::plain(vec![Secret::development()]));
             let mut keeper =
@@ -190,16 +204,14 @@ mod tests {
                 keeper.update();
                 *readiness.borrow()
             };
-            assert_eq!(after(pending).await, Readiness::Pending);
-            time.correct(learns_time.then_some(0), reading());
-            // The handover round waits for the store's thread, which runs in real time, so the clock is resumed below.
-            tokio::time::sleep(2 * INTERVAL * u32::from(!learns_time)).await;
-            tokio::time::resume();
-            let until = tokio::time::Instant::now() + PATIENCE;
-            while after(1).await != Readiness::Ready {
-                assert!(tokio::time::Instant::now() < until);
+            for intervals in [0, pending] {
+                assert_eq!(after(intervals).await, Readiness::Pending);
             }
-            tokio::time::pause();
+            time.correct(learns_time.then_some(0), reading());
+            assert_eq!(
+                after(1 + 2 * u32::from(!learns_time)).await,
+                Readiness::Ready
+            );
             time.correct(None, reading());
             assert_eq!(after(1).await, Readiness::Ready);
         }

@@ -242,20 +242,29 @@ impl SiteLink {
         !join_all(others.map(agrees)).await.contains(&false)
     }
 
-    /// Why this site may not take the list `next`, which lacks a home. Every other site must answer that the keys without a
-    /// home are not strong there.
+    /// Why this site may not take the list `next`, which lacks a home. The keys without a home must not be strong in another
+    /// site. Unless some shared keys are or were strong, a site that does not answer has no objection.
     pub async fn objection_to(&self, next: &Linking) -> Option<String> {
         let asked = next.others().map(async |site| {
             match self.first_invitation(&self.addresses(site), false).await {
                 Ok(theirs) => next.list.leaves_homeless(&theirs?.list).map(|prefix| format!(
-                    "the prefix {prefix:?} is still strong in site {site}; first run `quorate strong remove {prefix:?}` in every site"
+                    "the prefix {prefix:?} is strong in site {site}, and needs a home; run `quorate strong set {prefix:?}` here"
                 )),
-                Err(why) => Some(format!(
-                    "the keys may still be strong in site {site}; bring it back, or run `quorate site forget {site}` first: {why}"
+                Err(_) if next.generation == 0 && next.list.on_shard.is_empty() => None,
+Err(why) => Some(format!("the keys may still be strong in site {site}; bring it back, or run `quorate site forget {site}` first: {why}"
                 )),
             }
         });
         join_all(asked).await.into_iter().flatten().next()
+    }
+
+    /// Whether another site has opened its home of this prefix; `None` if it does not answer.
+    pub async fn has_opened(&self, site: &SiteName, prefix: &str) -> Option<bool> {
+        let theirs = self
+            .first_invitation(&self.addresses(site), false)
+            .await
+            .ok()??;
+        Some(theirs.list.homes.get(prefix) == Some(site) && !theirs.opening.contains(prefix))
     }
 
     /// The invitation of the first of these addresses that answers, with the floors of all listed sites

@@ -7,7 +7,6 @@ mod hints;
 mod large;
 mod paged;
 mod shared;
-mod strong;
 #[cfg(test)]
 mod tests;
 
@@ -29,12 +28,10 @@ use crate::actors::store::commit_feed::CommitFeed;
 use crate::actors::store::read_pool::ReadPool;
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
-use crate::actors::view::open_keys::OpenKeys;
 use crate::actors::view::pull_board::PullBoard;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::site_board::SiteBoard;
-use crate::actors::view::term_board::PromiseBoard;
 use crate::decision::{LargeRecordCache, check_room};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -56,10 +53,8 @@ pub struct LocalRecords {
     backups: backup::Backups,
     damage: DamageBoard,
     next_expiry: NextExpiry,
-    open_keys: OpenKeys,
     commits: CommitFeed,
     sites: SiteBoard,
-    promises: PromiseBoard,
     pulls: PullBoard,
     large: Arc<LargeRecordCache>,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
@@ -109,10 +104,8 @@ impl LocalRecords {
             backups: backup::Backups::default(),
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
-            open_keys: OpenKeys::default(),
             commits: CommitFeed::default(),
             sites: SiteBoard::default(),
-            promises: PromiseBoard::default(),
             pulls: PullBoard::default(),
             large: Arc::default(),
             hinted: Arc::default(),
@@ -151,9 +144,6 @@ impl LocalRecords {
         // These two only make replicas equal, which any ring allows.
         if !matches!(read.wanted, Wanted::Since(_) | Wanted::Base) {
             view.admit_read(partition, read.context.epoch, read.context.set)?;
-        }
-        if read.context.set == OwnerSet::Strong {
-            return self.copy_of_strong_key(view, read, may_read_rows);
         }
         self.wanted_of(self.held(&read.key, read.context.set)?, read, may_read_rows)
     }

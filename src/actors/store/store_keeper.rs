@@ -9,10 +9,8 @@ mod disk;
 mod expiry;
 mod full;
 mod generations;
-mod handover;
 mod identity;
 mod known_digests;
-mod lock_waits;
 mod long;
 mod messages;
 mod outcome;
@@ -28,7 +26,6 @@ mod status;
 mod store;
 mod storing;
 mod syncing;
-mod terms;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -39,14 +36,11 @@ pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 pub use discard::{Clear, Discard, DiscardHints, DiscardShared, Removed};
 pub use expiry::RemoveExpired;
 pub use generations::{BeginCopy, DropCopy, FindGarbage, StoreCopied, SwapCopy, SweepRows};
-pub use handover::{GetKeyedWrites, KeepKeyedWrites};
-pub use lock_waits::{AwaitRelease, RELEASE_PATH};
 pub use reap::Reap;
 pub use received::ReceivedWrite;
 pub use scripts::RunScript;
 pub use shared::GetShared;
 pub use status::{GetStoreStatus, StoreStatus};
-pub use terms::PromiseTerms;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -64,7 +58,6 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide, ReplicaWrite, UNB
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::transaction::LockTable;
 use crate::dynamo::update::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, HintSum, HintTally, Identity, IdentityError,
@@ -163,8 +156,6 @@ impl StoreKeeper {
         let counts = Counts::read(&*parts.engine)?;
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
-        terms::load(&*parts.engine, &parts.records)?;
-        parts.records.pulls().start_in(parts.view.load().epoch());
         let engine = Arc::new(WriteBehind::new(parts.engine.clone()));
         let syncing = engine.clone();
         spawn_thread("store-sync", move || syncing.run())
@@ -200,7 +191,6 @@ impl StoreKeeper {
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
                 requests: RequestMemory::default(),
-                locks: LockTable::new(parts.identity.incarnation.0),
                 started: Instant::now(),
                 boards: parts.boards,
                 has_written: false,
@@ -313,7 +303,6 @@ impl StoreKeeper {
                 if let Err(error) = self.commit_group(group) {
                     self.failed(&error);
                 }
-                self.wake_transactions();
             }
         }
     }

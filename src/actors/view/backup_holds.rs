@@ -3,9 +3,6 @@
 //! The snapshots are not simultaneous. A hint could reach its target after the target's snapshot,
 //! and be dropped before the holder's. So a backup first takes a hold on every node, and only then
 //! asks for the snapshots. A node with a hold forgets nothing that it has handed over.
-//!
-//! For strong keys the backup also takes a *pause* on every node, and ends the pauses after the last snapshot. A node with
-//! a pause decides no write of a strong key. The snapshots then show what a crash of all nodes could have left.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,8 +12,6 @@ use tokio::time::{Instant, sleep};
 
 /// A hold ends after this time if no snapshot was taken.
 pub const HOLD_TIME: Duration = Duration::from_secs(30);
-/// A pause ends after this time at the latest, so that the writes that wait for it do not fail.
-pub const PAUSE_TIME: Duration = Duration::from_secs(2);
 /// The most holds at once.
 const MAX_HOLDS: usize = 16;
 /// The polling interval of waiting work.

@@ -9,11 +9,10 @@ use super::cache_board::CacheBoard;
 use super::client_board::ClientBoard;
 use super::cluster_time::ClusterTime;
 use super::flush_board::FlushBoard;
-use super::handover_board::HandoverBoard;
 use super::health::HealthBoard;
 use super::key_board::KeyBoard;
+use super::move_board::MoveBoard;
 use super::shard_figures::ShardFigures;
-use super::term_board::TermBoard;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::KeyTable;
 
@@ -25,11 +24,10 @@ pub struct NodeBoards(Arc<AllBoards>);
 struct AllBoards {
     health: HealthBoard,
     time: ClusterTime,
-    handovers: HandoverBoard,
     caches: CacheBoard,
     flushes: FlushBoard,
     acts: ActBoard,
-    terms: TermBoard,
+    moves: MoveBoard,
     keys: KeyBoard,
     clients: ClientBoard,
     shard: ShardFigures,
@@ -55,12 +53,7 @@ impl NodeBoards {
         &self.0.time
     }
 
-    /// The gate for ordered writes, and the owners that such writes have skipped without a handover.
-    pub fn handovers(&self) -> &HandoverBoard {
-        &self.0.handovers
-    }
-
-    /// The sizes of the caches, and the last uses of their keys.
+    /// The last uses of the cached keys.
     pub fn caches(&self) -> &CacheBoard {
         &self.0.caches
     }
@@ -75,9 +68,9 @@ impl NodeBoards {
         &self.0.acts
     }
 
-    /// The holders of the partitions, for strong keys.
-    pub fn terms(&self) -> &TermBoard {
-        &self.0.terms
+    /// What the move of keys waits for.
+    pub fn moves(&self) -> &MoveBoard {
+        &self.0.moves
     }
 
     /// The keys that an operator should look at.

@@ -40,9 +40,6 @@ pub struct Health {
     /// [`UNKNOWN`] until the node has reported its time.
     clock_lead_ms: AtomicI64,
     calls: CallCounts,
-    /// When the node last gave an answer that [`Self::has_returned`] has recorded. If a call that began earlier fails,
-    /// the failure may concern the node's previous process.
-    returned: Mutex<Instant>,
 }
 
 /// One call to a node. If it is dropped without an outcome, it counts as given up.
@@ -82,7 +79,6 @@ impl Health {
             distrusted: Mutex::default(),
             clock_lead_ms: AtomicI64::new(UNKNOWN),
             calls: CallCounts::default(),
-            returned: Mutex::new(began),
         }
     }
 
@@ -126,13 +122,6 @@ impl Health {
     /// Notes an answer to a light call, and how long it took.
     pub fn answered(&self, took: Duration) {
         self.update(|detector, now| detector.answered(Call::Light, now, took));
-    }
-
-    /// Records that the node has answered a handover call. From now on, all coordinators must consider the node
-    /// reachable.
-    pub fn has_returned(&self, took: Duration) {
-        *self.returned.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-        self.answered(took);
     }
 
     /// Notes that no call could be made.
@@ -313,10 +302,7 @@ impl Attempt {
     /// Records a failed or broken connection.
     pub fn failed(mut self) {
         self.outcome = CallOutcome::Failed;
-        let returned = self.health.returned.lock();
-        if self.started >= *returned.unwrap_or_else(PoisonError::into_inner) {
-            self.health.failed();
-        }
+        self.health.failed();
     }
 }
 

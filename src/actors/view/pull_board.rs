@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::dynamo::handover::PartitionSet;
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::Key;
 use crate::dynamo::version::WriteStamp;
 
 /// Cheap to clone; the clones share their keys.
@@ -36,10 +35,6 @@ struct PostedPulls {
     keys: BTreeMap<Key, PostedPull>,
     /// The key whose damaged record is being replaced by a copy.
     repaired: Option<Key>,
-    /// For each partition that this node gains: the epoch of that move, and its debts in it.
-    debts: BTreeMap<Partition, (u64, MoveDebts)>,
-    /// The epoch of the ring that this node had at its start. It may have had debts in a move that began until then.
-    started_in: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,16 +42,6 @@ struct PostedPull {
     /// The highest stamp that was posted.
     wanted: WriteStamp,
     is_running: bool,
-    /// Whether one call has not been enough.
-    is_long: bool,
-}
-
-/// An incoming owner that still copies a huge key acknowledges its writes without storing them. Otherwise a move of two
-/// owners would stop those writes. Each such acknowledgement is a *debt*.
-#[derive(Debug, Clone, Copy, Default)]
-struct MoveDebts {
-    has_any: bool,
-    takes_no_more: bool,
 }
 
 impl PullBoard {
@@ -95,27 +80,9 @@ impl PullBoard {
         has_ended
     }
 
-    pub fn note_long(&self, key: &Key) {
-        if let Some(pull) = self.lock().keys.get_mut(key) {
-            pull.is_long = true;
-        }
-    }
-
-    pub fn is_long(&self, key: &Key) -> bool {
-        self.lock().keys.get(key).is_some_and(|it| it.is_long)
-    }
-
     /// Posts the copy that replaces a damaged record, or its end.
     pub fn note_repair(&self, key: Option<&Key>) {
         self.lock().repaired = key.map(Key::detached);
-    }
-
-    /// The partitions that have a long pull or such a copy.
-    pub fn far_behind(&self) -> PartitionSet {
-        let state = self.lock();
-        let long = state.keys.iter().filter(|(_, it)| it.is_long);
-        let keys = long.map(|(key, _)| key).chain(&state.repaired);
-        keys.map(|key| key.hash().partition()).collect()
     }
 
     /// The number of open pulls.
@@ -126,49 +93,6 @@ impl PullBoard {
 
     pub fn counts(&self) -> &PullCounts {
         &self.0.figures
-    }
-
-    /// Notes the epoch of the ring that the node has found on its disk.
-    pub fn start_in(&self, epoch: u64) {
-        self.lock().started_in = epoch;
-    }
-
-    /// Notes a debt in the move of this epoch. Returns `false` if the partition takes no more.
-    pub fn owe(&self, partition: Partition, move_epoch: u64) -> bool {
-        self.with_debts(partition, move_epoch, |debts| {
-            debts.has_any |= !debts.takes_no_more;
-            !debts.takes_no_more
-        })
-    }
-
-    /// Takes no more debts in the move of this epoch, and returns whether there may be any.
-    pub fn close_debts(&self, partition: Partition, move_epoch: u64) -> bool {
-        self.with_debts(partition, move_epoch, |debts| {
-            debts.takes_no_more = true;
-            debts.has_any
-        })
-    }
-
-    fn with_debts(
-        &self,
-        partition: Partition,
-        move_epoch: u64,
-        job: impl FnOnce(&mut MoveDebts) -> bool,
-    ) -> bool {
-        let mut state = self.lock();
-        let has_any = move_epoch <= state.started_in;
-        let new = (
-            move_epoch,
-            MoveDebts {
-                has_any,
-                takes_no_more: false,
-            },
-        );
-        let known = state.debts.entry(partition).or_insert(new);
-        if known.0 < move_epoch {
-            *known = new;
-        }
-        job(&mut known.1)
     }
 
     fn lock(&self) -> MutexGuard<'_, PostedPulls> {

@@ -85,7 +85,7 @@ impl ReplicaDecide {
     /// Whether a coordinator that gets no reply gives up on this owner and asks the next one, even though the request
     /// is not remembered in the record.
     pub fn may_be_abandoned(&self) -> bool {
-        self.write.remember != Some(Reason::Doubtful) && self.write.may_be_repeated()
+        self.write.remember != Some(Reason::Doubtful) && self.write.op.may_be_repeated()
     }
 }
 

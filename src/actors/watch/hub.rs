@@ -54,10 +54,6 @@ pub(super) enum Coverage {
 pub(super) enum Topic {
     /// The key under which it is registered.
     Key,
-    /// The same for a line of blocked Redis clients, which is no watcher.
-    Line,
-    /// All keys that begin with its name, for the caches of Redis clients. It is no watcher either.
-    Cached,
     /// Those with one of these prefixes.
     Within(Vec<Bytes>),
 }
@@ -118,19 +114,6 @@ impl WatchHub {
 
     pub(super) fn count_reset(&self, reason: ResetReason) {
         self.0.resets.count(reason as usize);
-    }
-
-    /// Receives the notices of one key. The limit on watchers does not apply.
-    pub fn listen(&self, key: &Key) -> WatchRegistration {
-        self.register(key.as_bytes(), Topic::Line, None)
-    }
-
-    /// Receives the notices of all keys with a prefix. It also gets a reset whenever a member stops or resumes its reports.
-    pub async fn listen_for_caches(&self, prefix: &[u8]) -> WatchRegistration {
-        let notices = self.register(prefix, Topic::Cached, None);
-        self.await_contact().await;
-        notices.clear();
-        notices
     }
 
     /// Waits for the first replies of the members. A later one causes a reset.
@@ -220,11 +203,6 @@ impl WatchHub {
         self.reset(|_| true);
     }
 
-    /// Empties the caches of Redis clients. Unlike a watcher, a cache does not wait for a member's late reports.
-    pub(super) fn reset_caches(&self) {
-        self.reset(|it| matches!(it.topic, Topic::Cached));
-    }
-
     fn reset(&self, is_meant: impl Fn(&Inbox) -> bool) {
         let watchers = locked(&self.0.watchers);
         for inbox in watchers
@@ -263,8 +241,7 @@ impl WatchHub {
 impl Inbox {
     fn wants(&self, key: &[u8]) -> bool {
         match &self.topic {
-            Topic::Key | Topic::Line => self.name == key,
-            Topic::Cached => true,
+            Topic::Key => self.name == key,
             Topic::Within(prefixes) => prefixes.iter().any(|prefix| key.starts_with(prefix)),
         }
     }

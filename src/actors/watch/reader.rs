@@ -133,8 +133,8 @@ impl WatchReader {
             return Box::pin(self.read_at_home(read)).await;
         }
         let healthy = self.healthy_owners(&read.key);
-        // A strong read asks a majority, whatever its quorum.
-        if healthy > self.router.read_quorum(read.options.quorum) && !view.is_strong(&read.key) {
+
+        if healthy > self.router.read_quorum(read.options.quorum) {
             let mut wide = read.clone();
             wide.options.quorum = Some(healthy);
             if let Ok(found) = self.coordinate(wide, ALL_OWNERS_TIME).await {

@@ -9,22 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
-use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Applied, Failure, Options, Read};
+use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Settle;
-use crate::actors::view::off_worker::off_worker;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{ListQuorum, SERVES, SERVES_NEXT, Shortfall, has_role};
-use crate::dynamo::record::{LONG_REQUEST_STEPS, sync_since};
+use crate::dynamo::record::sync_since;
 use crate::dynamo::ring::Ring;
-use crate::dynamo::sites::KeyUse;
 use crate::dynamo::watch::{Interest, NoticeCall, RoundCursor, RoundProgress, round_quorum};
 use crate::shard::NoticeQuery;
 use crate::wire::export::KeyName;
@@ -33,12 +29,9 @@ use crate::wire::rounds::{
     MergedStates, OwnCopies,
 };
 use crate::wire::state::{decode_state_or_head, encode_state};
-use crate::wire::trace::TraceId;
 
 /// How long a member may take to answer.
 const CALL_TIME: Duration = Duration::from_secs(3);
-/// The strong keys that are read at once.
-const STRONG_READS: usize = 64;
 
 /// Serves the requests of rounds on one worker: lists the changed keys, and reads their states.
 #[derive(Debug, Clone)]
@@ -202,40 +195,6 @@ impl RoundReader {
         let merging = (node.records).in_pool(move |_| Ok(merged(&ring, &keys, answers, needed)));
         let states = merging.await.or(Err(Failure::NotServing))?;
         Ok(MergedStates { states, silent })
-    }
-
-    /// The same, but with the settled states of strong keys.
-    pub async fn states(&self, keys: Vec<Key>) -> Result<MergedStates, Failure> {
-        let ring = self.ring()?;
-        // Another site's strong keys are second-hand copies, as in the base. So the backup goes on while their home is away.
-        let is_decided_here =
-            |key: &[u8]| ring.is_strong(key) && ring.route(key, KeyUse::Write) == Ok(None);
-        let strong = keys.iter().cloned().enumerate();
-        let mut strong: Vec<_> = strong
-            .filter(|(_, key)| is_decided_here(key.as_bytes()) && !ring.has_shard())
-            .collect();
-        let MergedStates { mut states, silent } = self.merged_copies(keys).await?;
-        strong.retain(|(place, _)| states.get(*place).is_some_and(Option::is_some));
-        let reads = stream::iter(strong).map(async |(place, key)| (place, self.settled(key).await));
-        let mut reads = reads.buffer_unordered(STRONG_READS);
-        while let Some((place, settled)) = reads.next().await {
-            if let Some(state) = states.get_mut(place) {
-                *state = Some(settled?);
-            }
-        }
-        Ok(MergedStates { states, silent })
-    }
-
-    /// Reads a strong key like a client. Even if all its owners have the same copy, a later term may replace that. Of a huge
-    /// key it gives only the head.
-    async fn settled(&self, key: Key) -> Result<Bytes, Failure> {
-        let read = Read::whole(key, Options::new(TraceId::given_or_new(None)));
-        let found = KeyRead::run(self.1.clone(), read, Instant::now() + CALL_TIME).await?;
-        if found.state.is_empty() {
-            return Ok(Bytes::new());
-        }
-        let is_long = found.state.entries.items.len() > LONG_REQUEST_STEPS;
-        Ok(off_worker(is_long, move || encode_state(&found.state)).await)
     }
 }
 

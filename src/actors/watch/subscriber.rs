@@ -146,7 +146,7 @@ impl Subscriber {
     /// interest is not cancelled, since that would close its connection: the new one ends it.
     async fn poll(self, member: NodeId, was_called: Rc<Cell<bool>>) {
         let (mut cursor, mut interest) = (LogCursor::default(), self.hub.interest());
-        let (mut calls, mut latest, mut has_answered) = (FuturesUnordered::new(), None, None);
+        let (mut calls, mut latest) = (FuturesUnordered::new(), None);
         loop {
             let call = NoticeCall {
                 from: self.node.me(),
@@ -163,9 +163,6 @@ impl Subscriber {
             };
             latest.take_if(|latest| *latest == call);
             let pause = reply.as_ref().map_or(CHECK_EVERY, |_| CALL_PAUSE);
-            if has_answered.replace(reply.is_some()) == Some(reply.is_none()) {
-                self.hub.reset_caches();
-            }
             if let Some(reply) = reply {
                 // The interest is read after the reply, so it covers all earlier watchers.
                 let has_missed = cursor.advance(&call, &reply, &interest.borrow());

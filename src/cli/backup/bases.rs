@@ -16,7 +16,6 @@ use crate::cli::admin::AdminArgs;
 use crate::cli::failure::CliError;
 use crate::clock::{Stamp, millis};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::CachedKeys;
 use crate::terminal::{Streams, span};
 use crate::threads::spawn_task_thread;
 
@@ -52,8 +51,6 @@ pub(super) struct BaseStart {
     pub(super) name: String,
     /// When the base began. The time in `name` is later if an existing file is named after a future time.
     pub(super) began: Stamp,
-    /// The cached keys that the rounds were leaving out when the base began.
-    pub(super) caches: CachedKeys,
     /// The digest of the rules when the base began.
     pub(super) rules: Option<u32>,
     /// The number of the first round since the base began.
@@ -88,7 +85,6 @@ impl BaseKeeper {
             Some(BaseStart {
                 name: last.base.clone()?,
                 began: Stamp(first.began),
-                caches: first.caches.clone(),
                 rules: first.rules,
                 first: last.first,
             })
@@ -175,13 +171,11 @@ impl BaseKeeper {
         self.taking.iter_mut().for_each(|it| it.has_gap = true);
     }
 
-    /// Whether a new base should begin. A change of the cached keys also requires one, because the rounds lack the
-    /// earlier changes of keys that they used to leave out. So does a change of the rules, which no round holds.
-    pub(super) fn is_due(&self, caches: &CachedKeys, rules: Option<u32>, time: RoundTime) -> bool {
+    /// Whether a new base should begin. A change of the rules also requires one, since no round holds them.
+    pub(super) fn is_due(&self, rules: Option<u32>, time: RoundTime) -> bool {
         let is_fresh = |base: &BaseStart| {
             base.began > earlier(time.steady, self.keep.min(BASE_EVERY))
                 && earlier(base.began, BASE_EVERY) < time.now
-                && base.caches.has_same_keys(caches)
                 && (rules.is_none() || rules == base.rules)
         };
         let is_free = self.taking.is_none() && Instant::now() >= self.next_attempt;

@@ -23,7 +23,6 @@ use crate::cli::pages::shown;
 use crate::cli::records::duration;
 use crate::client::Request;
 use crate::clock::{Stamp, millis, stamp};
-use crate::dynamo::ring::CachedKeys;
 use crate::terminal::Progress;
 use crate::text::counted;
 use crate::wire::export::KeyName;
@@ -214,19 +213,16 @@ impl<'a> Follower<'a> {
         let time = self.clock.begin_round(now, Instant::now());
         let began = Stamp(now.0.saturating_sub(millis(asked.elapsed())));
         let lead = stamp().0.checked_signed_diff(now.0).unwrap_or(0);
-        let caches = changed.cluster.caches.take();
-        let caches = caches
-            .filter(|_| !self.args.with_caches)
-            .unwrap_or_default();
-        self.note(&mut changed, &caches).await?;
+
+        self.note(&mut changed).await?;
         if changed.cluster.key_table.is_some()
             && !self.shard.begin_round(&mut self.reader, &self.last).await?
         {
             self.note_gap();
         }
         self.remove_old_files(time);
-        if self.bases.is_due(&caches, changed.cluster.rules, time) {
-            self.begin_base(now, caches.clone(), &changed)?;
+        if self.bases.is_due(changed.cluster.rules, time) {
+            self.begin_base(now, &changed)?;
         } else if self.writer.is_none() {
             self.begin_files(now)?;
         }
@@ -241,7 +237,6 @@ impl<'a> Follower<'a> {
             began: began.0,
             base: self.bases.current().map(|base| base.name.clone()),
             cursor: changed.cursor,
-            caches,
             rules: changed.cluster.rules,
             postponed: postponed.iter().map(|key| KeyName::of(key)).collect(),
             flushes: self.flushes.difference(&self.recorded).cloned().collect(),
@@ -272,12 +267,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn begin_base(
-        &mut self,
-        began: Stamp,
-        caches: CachedKeys,
-        changed: &ChangedKeys,
-    ) -> Result<(), CliError> {
+    fn begin_base(&mut self, began: Stamp, changed: &ChangedKeys) -> Result<(), CliError> {
         let (name, first) = (self.begin_files(began)?, self.last.number + 1);
         let without = [&self.args.without[..], &changed.silent].concat();
         let left_out: String = without
@@ -289,7 +279,6 @@ impl<'a> Follower<'a> {
             BaseStart {
                 name,
                 began,
-                caches,
                 rules: changed.cluster.rules,
                 first,
             },
@@ -299,11 +288,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Takes note of the changed keys, and of what has changed in the cluster.
-    async fn note(
-        &mut self,
-        changed: &mut ChangedKeys,
-        caches: &CachedKeys,
-    ) -> Result<(), CliError> {
+    async fn note(&mut self, changed: &mut ChangedKeys) -> Result<(), CliError> {
         let (cluster, dir) = (&changed.cluster, self.args.dir.display());
         if self
             .cluster
@@ -315,8 +300,7 @@ impl<'a> Follower<'a> {
             )));
         }
         self.flushes.append(&mut changed.flushes);
-        let keys = std::mem::take(&mut changed.keys).into_iter();
-        self.due.extend(keys.filter(|key| !caches.has(key)));
+        self.due.extend(std::mem::take(&mut changed.keys));
         if changed.has_gap || self.due.len() > MOST_KEYS {
             self.note_gap();
         }

@@ -43,7 +43,7 @@ pub(in crate::cli) struct Manifest {
     pub(in crate::cli) nodes: Vec<BackedUpNode>,
     /// The members that were left out.
     pub(in crate::cli) without: Vec<NodeId>,
-    /// Whether the writes of strong keys were not paused on all members while the snapshots were taken.
+    /// Whether strong keys on the ring may have been written while the snapshots were taken.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     may_split_transactions: bool,
 }
@@ -108,7 +108,7 @@ impl Manifest {
             writeln!(stderr, "{node} is not in this backup: {lacks}")?;
         }
         if self.may_split_transactions {
-            let why = "not every member had paused its writes while the snapshots were taken";
+            let why = "a member of release 0.7.0 may have written while the snapshots were taken; take it again after the upgrade";
             writeln!(
                 stderr,
                 "this backup may have a part of a transaction on strong keys: {why}"

@@ -42,11 +42,6 @@ struct HoldAnswer {
     hold: String,
 }
 
-#[derive(Deserialize)]
-struct PauseAnswer {
-    has_lasted: bool,
-}
-
 /// A member's snapshot as it arrives.
 pub(super) struct MemberSnapshot {
     pub(super) head: BackupHead,
@@ -86,7 +81,7 @@ pub(super) async fn snapshots(
             ));
             continue;
         }
-        let (opened, were_paused) = calls.open(&endpoints, roster.has_strong_keys).await?;
+        let opened = calls.open(&endpoints).await?;
         let mut heads = opened.iter().map(|snapshot| &snapshot.head);
         if roster.has_shard && heads.clone().filter(|head| head.has_shard).count() != 1 {
             NO_LEADER.clone_into(&mut obstacle);
@@ -98,8 +93,7 @@ pub(super) async fn snapshots(
             continue;
         }
         let Some(head) = heads.find(|head| head.epoch != roster.epoch) else {
-            let may_split =
-                roster.has_strong_keys && (!were_paused || endpoints.len() < roster.members.len());
+            let may_split = roster.has_strong_keys;
             return Ok((roster, opened, may_split));
         };
         let (node, found, wanted) = (&head.node, head.epoch, roster.epoch);
@@ -210,7 +204,7 @@ impl AdminCalls<'_> {
         )))
     }
 
-    /// Begins a hold or a pause on every member.
+    /// Begins a hold on every member.
     async fn begin(&self, endpoints: &Endpoints, path: &str) -> Result<Vec<HoldAnswer>, CliError> {
         let holds = endpoints.iter().map(async |(node, at)| {
             self.call(("POST", path), at)
@@ -220,19 +214,9 @@ impl AdminCalls<'_> {
         try_join_all(holds).await
     }
 
-    /// Takes a hold on every member, and only then their snapshots. Also returns whether all pauses of strong writes have
-    /// lasted until the last snapshot.
-    async fn open(
-        &self,
-        endpoints: &Endpoints,
-        needs_pause: bool,
-    ) -> Result<(Vec<MemberSnapshot>, bool), CliError> {
+    /// Takes a hold on every member, and only then their snapshots.
+    async fn open(&self, endpoints: &Endpoints) -> Result<Vec<MemberSnapshot>, CliError> {
         let holds = self.begin(endpoints, "/backup").await?;
-        let pauses = if needs_pause {
-            self.begin(endpoints, "/backup/pauses").await?
-        } else {
-            Vec::new()
-        };
         let opened = endpoints.iter().zip(holds).map(async |((node, at), held)| {
             let client = Client::new(at).with(&self.credentials);
             let path = format!("/backup/{}", segment(&held.hold));
@@ -244,14 +228,7 @@ impl AdminCalls<'_> {
             })
             .await
         });
-        let opened = try_join_all(opened).await;
-        let ends = endpoints.values().zip(pauses).map(async |(at, paused)| {
-            let path = format!("/backup/pauses/{}", segment(&paused.hold));
-            let answer = self.call::<PauseAnswer>(("DELETE", &path), at).await;
-            answer.is_ok_and(|it| it.has_lasted)
-        });
-        let have_lasted = !join_all(ends).await.contains(&false);
-        Ok((opened?, have_lasted))
+        try_join_all(opened).await
     }
 }
 

@@ -94,8 +94,10 @@ impl BackupSource {
         let caches = rounds.chunk_by(|a, b| a.caches == b.caches);
         let caches = caches.filter_map(<[Round]>::last);
         let caches = caches.map(|it| (it.number, it.caches.clone())).collect();
-        let leader = base.manifest.nodes.iter().find(|it| it.head.has_shard);
-        let view = leader.map(|it| base.view(it)).transpose()?;
+        // All snapshots beside a shard have the same ring, and a host may have only its own file.
+        let has_shard = base.manifest.nodes.iter().any(|it| it.head.has_shard);
+        let views = (base.manifest.nodes.iter().filter(|_| has_shard)).map(|it| base.view(it));
+        let view = views.reduce(Result::or).transpose()?;
         Ok(Self {
             key_table: view.map(|it| it.key_table().clone()),
             base,

@@ -50,7 +50,7 @@ pub(super) struct Round {
     pub(super) crc: u32,
     /// The position in the change feed at which the next round begins.
     pub(super) cursor: CursorToken,
-    /// The cached keys, which this round leaves out.
+    /// The cached keys that this round has left out. Only the rounds of releases without a shard have any.
     pub(super) caches: CachedKeys,
     /// The digest of the cluster's strong rules and expiry rules, if the node has reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

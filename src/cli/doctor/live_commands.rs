@@ -1,15 +1,13 @@
 //! Finds in the lines of `MONITOR` what the statistics of a Redis do not show: the options of
-//! commands, and what scripts do. Findings never contain a value, and of keys only the prefixes for strong rules.
+//! commands, and what scripts do. Findings never contain a key or a value.
 
 use std::collections::BTreeSet;
 
 use sha1::{Digest, Sha1};
 
 use super::CheckResult;
-use super::queue_rules::QueueRules;
-use super::strong_rules::NeededRules;
 use crate::commands::table::COMMANDS;
-use crate::limits::{DELETED_KEYS, SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
+use crate::limits::{REDIS_BUFFER_BYTES, SCRIPT_BYTES, WATCHED_KEYS};
 use crate::terminal::printable;
 use crate::text::{counted, hex};
 
@@ -18,11 +16,6 @@ const MAX_PROBLEMS: usize = 100;
 /// The most patterns and hashes of scripts that are remembered.
 const MAX_NAMES: usize = 10_000;
 
-const SCRIPT_KEYS: &str = "keys in an atomic script";
-const SCRIPT_DELETES: &str = "deleted keys in an atomic script";
-
-/// A script with one of these commands is not atomic on ordinary keys.
-const ON_ALL_KEYS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
 /// What the scripts of Redis have, and those of Quorate lack.
 const MISSING_IN_LUA: [&str; 2] = ["coroutine.", "loadstring"];
 /// The options that came after Redis 7.0. Each follows at least two arguments.
@@ -43,28 +36,16 @@ pub(super) struct LiveCommands {
     /// Whether a client has subscribed to keyspace events.
     pub(super) has_events: bool,
     pub(super) patterns: BTreeSet<Vec<u8>>,
-    pub(super) queues: QueueRules,
     /// The commands on keys or channels.
     commands: u64,
-    has_locks: bool,
-    rules: NeededRules,
     problems: BTreeSet<String>,
     /// The limits of which a command has used at least half.
     near_limits: BTreeSet<String>,
     /// The hashes of the scripts that were called, and of those whose source was sent.
     called: BTreeSet<String>,
     sources: BTreeSet<String>,
-    script: MonitoredScript,
-}
-
-/// The script that was called last. Its commands follow its call.
-#[derive(Default)]
-struct MonitoredScript {
-    hash: String,
-    declared: BTreeSet<Vec<u8>>,
-    /// The keys of its commands. If it declares several keys, those of its deletes are in `deleted` instead.
-    used: BTreeSet<Vec<u8>>,
-    deleted: BTreeSet<Vec<u8>>,
+    /// The hash of the script that was called last. Its commands follow its call.
+    script: String,
 }
 
 /// Whether a channel or a pattern is one of keyspace events.
@@ -87,11 +68,6 @@ impl LiveCommands {
                 .skip(2)
                 .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
         };
-        self.has_locks |= name == "set" && has("NX");
-        if let Some((database, key)) = database(line).zip(args.first()) {
-            self.rules.take(database, &name, key, has("NX"));
-            self.queues.take_command(database, &name, args);
-        }
         for (_, option) in LATER_OPTIONS
             .iter()
             .filter(|(of, option)| *of == name && has(option))
@@ -101,30 +77,36 @@ impl LiveCommands {
                 name.to_uppercase()
             ));
         }
-        if args.iter().any(|word| word.len() > VALUE_BYTES) {
+        if args.iter().any(|word| word.len() > REDIS_BUFFER_BYTES) {
             self.add(format!(
-                "{} was sent with a value over 1 MiB",
+                "{} was sent with a value over 64 MiB",
                 name.to_uppercase()
             ));
         }
         let longest = args.iter().map(Vec::len).max().unwrap_or(0);
-        self.note_size(longest, VALUE_BYTES, "bytes in a value");
+        self.note_size(longest, REDIS_BUFFER_BYTES, "bytes in a value");
         match (&*name, args) {
             _ if line.split(|byte| *byte == b' ').nth(2) == Some(b"lua]") => {
-                self.in_script(&name, &words);
+                if row.is_none() {
+                    let shown = name.to_uppercase();
+                    self.add(format!(
+                        "script {} calls {shown}, which Quorate lacks, so it fails",
+                        self.script
+                    ));
+                }
             }
-            ("eval" | "eval_ro", [source, rest @ ..]) => {
+            ("eval" | "eval_ro", [source, ..]) => {
                 let hash = self.check_source(source);
-                self.begin_script(hash, database(line), rest);
+                self.begin_script(hash);
             }
-            ("evalsha" | "evalsha_ro" | "fcall" | "fcall_ro", [hash, rest @ ..]) => {
-                self.begin_script(lower(hash), database(line), rest);
+            ("evalsha" | "evalsha_ro" | "fcall" | "fcall_ro", [hash, ..]) => {
+                self.begin_script(lower(hash));
             }
             ("script", [verb, source]) if lower(verb) == "load" => drop(self.check_source(source)),
-            ("watch", keys) if keys.len() > TRANSACTION_KEYS => self.add(format!(
-                "WATCH was sent with more than {TRANSACTION_KEYS} keys, so Quorate refuses it"
+            ("watch", keys) if keys.len() > WATCHED_KEYS => self.add(format!(
+                "WATCH was sent with more than {WATCHED_KEYS} keys, so Quorate refuses it"
             )),
-            ("watch", keys) => self.note_size(keys.len(), TRANSACTION_KEYS, "watched keys"),
+            ("watch", keys) => self.note_size(keys.len(), WATCHED_KEYS, "watched keys"),
             ("subscribe" | "psubscribe", _) => {
                 self.has_events |= args.iter().any(|name| is_event_channel(name));
                 if name == "psubscribe" && self.patterns.len() < MAX_NAMES {
@@ -156,60 +138,11 @@ impl LiveCommands {
         hash
     }
 
-    fn begin_script(&mut self, hash: String, database: Option<u8>, args: &[Vec<u8>]) {
-        let count = args.first().and_then(|count| lower(count).parse().ok());
-        let keys = args.get(1..=count.unwrap_or(0)).unwrap_or_default();
-        if let Some(database) = database {
-            self.rules.take_script(database, keys);
-        }
-        let declared: BTreeSet<_> = keys.iter().cloned().collect();
+    fn begin_script(&mut self, hash: String) {
         if self.called.len() < MAX_NAMES {
             self.called.insert(hash.clone());
         }
-        self.script = MonitoredScript {
-            hash,
-            declared,
-            ..MonitoredScript::default()
-        };
-    }
-
-    fn in_script(&mut self, name: &str, words: &[Vec<u8>]) {
-        let (script, shown) = (&mut self.script, name.to_uppercase());
-        let (named, verb, limit, unit) = match name {
-            "del" | "unlink" if script.declared.len() > 1 => {
-                (&mut script.deleted, "deletes", DELETED_KEYS, SCRIPT_DELETES)
-            }
-            _ => (&mut script.used, "names", TRANSACTION_KEYS, SCRIPT_KEYS),
-        };
-        let result = if script.declared.len() > 1 {
-            "and declares several keys, so Quorate refuses it"
-        } else {
-            "so Quorate runs it command by command, not atomically"
-        };
-        let problem = match COMMANDS.iter().find(|row| row.name == name) {
-            None => format!(
-                "calls {shown}, which Quorate lacks, so it fails; an atomic script then applies nothing"
-            ),
-            Some(_) if name.starts_with("flush") => format!("calls {shown}, {result}"),
-            Some(_) if ON_ALL_KEYS.contains(&name) => {
-                format!("calls {shown}, {result}, unless it scans only strong keys")
-            }
-            Some(_) if named.len() > limit => return,
-            Some(row) => {
-                let (first, last, step) = row.keys;
-                let is_key = |at: i32| {
-                    step > 0 && at >= first && (last < 0 || at <= last) && (at - first) % step == 0
-                };
-                let keys = (0..).zip(words).filter(|(at, _)| is_key(*at));
-                named.extend(keys.map(|(_, key)| key.clone()));
-                let count = named.len();
-                if count <= limit {
-                    return self.note_size(count, limit, unit);
-                }
-                format!("{verb} more than {limit} keys, {result}")
-            }
-        };
-        self.add(format!("script {} {problem}", self.script.hash));
+        self.script = hash;
     }
 
     /// Records the limit as nearly reached if `size` is between half of `limit` and `limit`.
@@ -245,26 +178,10 @@ impl LiveCommands {
         let warning =
             |limit| format!("warning: a command has used at least half of the limit of {limit}");
         notes.extend(self.near_limits.iter().map(warning));
-        if self.has_locks {
-            notes.push(
-                "SET with NX: during a failure two clients can both win, unless the key is strong"
-                    .to_owned(),
-            );
-        }
-        notes.extend(self.rules.notes());
         if let unread @ 1.. = self.called.difference(&self.sources).count() {
             notes.push(format!("not seen: the source of {}. Search the programs' scripts for coroutine and loadstring", counted(unread, "script")));
         }
     }
-}
-
-/// The number after the opening bracket of a line.
-fn database(line: &[u8]) -> Option<u8> {
-    let word = line
-        .split(|byte| *byte == b' ')
-        .nth(1)?
-        .strip_prefix(b"[")?;
-    str::from_utf8(word).ok()?.parse().ok()
 }
 
 fn lower(word: &[u8]) -> String {
@@ -314,11 +231,7 @@ mod tests {
                 findings.iter().filter(|it| it.is_err()).count(),
             )
         };
-        let counts = [
-            TRANSACTION_KEYS / 2 - 1,
-            TRANSACTION_KEYS / 2,
-            TRANSACTION_KEYS + 1,
-        ];
+        let counts = [WATCHED_KEYS / 2 - 1, WATCHED_KEYS / 2, WATCHED_KEYS + 1];
         assert_eq!(counts.map(judged), [(0, 0), (1, 0), (0, 1)]);
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::CheckResult;
 use super::live_commands::{LiveCommands, is_event_channel};
-use super::queue_rules::{ON_STRONG_KEYS, QueueRules};
 use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
 use crate::commands::subcommands::has_command;
@@ -20,35 +19,16 @@ const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info llen 
     quit scan scard select sscan strlen time type xinfo xlen xpending xrange zcard zscan";
 
 /// Commands, and how they differ.
-const DIFFERENCES: [(&str, &str); 8] = [
+const DIFFERENCES: [(&str, &str); 4] = [
     (
         "eval evalsha eval_ro evalsha_ro",
-        "a script is atomic on a healthy cluster, unless it scans, flushes or has too many keys",
+        "a script that computes for over 1 s, or takes over 5 s in all, is refused without effect",
     ),
     (
-        "exec",
-        "a MULTI that writes several keys is atomic on a healthy cluster. One without WATCH that only reads is exact for each key, not across keys",
+        "lpop rpop lmpop blpop brpop blmpop",
+        "an element can be popped a second time if the node of its client fails",
     ),
-    (
-        "lpop rpop lmpop lmove rpoplpush",
-        "during a failure an element can be popped twice or lost, unless the key is strong. For job queues: quorate strong set PREFIX",
-    ),
-    (
-        "setnx hsetnx getdel spop zpopmin zpopmax",
-        "during a failure two clients can both win, unless the key is strong. For locks and one-time tokens: quorate strong set PREFIX",
-    ),
-    (
-        "incr incrby decr decrby",
-        "during a failure two clients can get the same number, unless the key is strong. For ids: quorate strong set PREFIX",
-    ),
-    (
-        "incrbyfloat hincrbyfloat setbit bitfield append setrange",
-        "of concurrent changes during a failure only the latest is shown",
-    ),
-    (
-        "keys dbsize flushdb flushall",
-        "the time grows with the number of keys",
-    ),
+    ("keys", "the time grows with the number of keys"),
     (
         "subscribe psubscribe ssubscribe",
         "subscribers are disconnected when a node fails, and must reconnect",
@@ -64,10 +44,6 @@ const SHARD: &str = "not seen: the other shards of this cluster. Run the doctor 
 const NO_PROGRAM: &str = "not seen: the programs' commands, because the server's statistics have none. Run the \
     doctor again when the programs have used this server, or compare them with the manual";
 
-const QUEUE_UNSEEN: &str = "Quorate refuses these commands unless their keys are strong. Add --watch 60 to find \
-    the prefixes, and then run quorate strong set PREFIX";
-const NO_CACHE_IN_QUEUES: &str = "set no cache rule within the prefix of a queue, since one eviction would take a whole \
-    queue. A rule for redis/ leaves strong keys alone, so a cache needs a prefix or a database apart from the queues";
 const EVICTS_BY_RULE: &str = "Quorate evicts only under a cache rule";
 const CACHE_COMMAND: &str = "quorate cache set redis/ --size";
 
@@ -99,7 +75,6 @@ fn shown(name: &str) -> String {
 pub(super) fn judge(
     survey: &RedisSurvey,
     live: Option<&LiveCommands>,
-    queues: &QueueRules,
 ) -> (Vec<String>, Vec<CheckResult>) {
     let (used, mut missing): (Vec<_>, Vec<_>) = calls(&survey.info)
         .into_iter()
@@ -143,15 +118,11 @@ pub(super) fn judge(
     }));
     findings.extend((figure(&survey.info, "cluster_enabled:") > 0).then(|| Err(SHARD.to_owned())));
     findings.extend(events(survey, live).map(Err));
-    findings.extend(queues.advice().map(Err));
-    let uncovered = used.iter().filter(|it| !queues.may_cover(&it.0));
-    let unseen = named(&uncovered.cloned().collect::<Vec<_>>(), ON_STRONG_KEYS);
-    findings.extend(unseen.map(|names| Err(format!("{names}: {QUEUE_UNSEEN}"))));
-    judge_keys(survey, !queues.is_empty(), &mut notes, &mut findings);
+    judge_keys(survey, &mut notes, &mut findings);
     match live {
         Some(live) => live.judge(&mut notes, &mut findings),
         None => notes.push(
-            "not seen: the options of commands, what scripts do, and which prefixes must be strong. Add --watch 60".to_owned(),
+            "not seen: the options of commands, and what scripts do. Add --watch 60".to_owned(),
         ),
     }
     note_unseen(survey, &mut notes);
@@ -220,17 +191,9 @@ fn cache_advice(info: &str) -> Option<String> {
     ))
 }
 
-fn judge_keys(
-    survey: &RedisSurvey,
-    has_queues: bool,
-    notes: &mut Vec<String>,
-    findings: &mut Vec<CheckResult>,
-) {
+fn judge_keys(survey: &RedisSurvey, notes: &mut Vec<String>, findings: &mut Vec<CheckResult>) {
     let advice = cache_advice(&survey.info);
     let has_evicted = figure(&survey.info, "evicted_keys:") > 0;
-    if has_queues && (has_evicted || advice.is_some()) {
-        notes.push(NO_CACHE_IN_QUEUES.to_owned());
-    }
     if has_evicted {
         let advice = advice.unwrap_or_else(|| format!("{EVICTS_BY_RULE}: {CACHE_COMMAND} SIZE"));
         findings.push(Err(format!("the server has evicted keys. {advice}")));

@@ -290,14 +290,8 @@ impl CopiedValue {
 
     /// Whether an ordinary key of Quorate can hold it.
     pub(super) fn fits(&self) -> bool {
-        self.fits_times(1)
-    }
-
-    /// Whether it would still do so if the value were `factor` times as large.
-    pub(super) fn fits_times(&self, factor: usize) -> bool {
         let (entries, bytes) = self.size();
-        factor * entries <= ENTRIES_MAX
-            && factor * bytes <= self.value_type().map_or(VALUE_BYTES, |_| ENTRIES_BYTES)
+        entries <= ENTRIES_MAX && bytes <= self.value_type().map_or(VALUE_BYTES, |_| ENTRIES_BYTES)
     }
 
     fn json(&self) -> Bytes {

@@ -69,12 +69,8 @@ impl AdminApi {
     }
 
     /// Why a change from one ring to another does not suit the shard. A fault that is there already blocks no change.
-    pub(in crate::http) fn refusal_for_shard(
-        &self,
-        ring: &Ring,
-        next: &Ring,
-    ) -> Option<ShardRefusal> {
-        let is_checked = self.node.boards.has_shard() && check_sharing(ring).is_ok();
+    pub(in crate::http) fn refusal_for_shard(ring: &Ring, next: &Ring) -> Option<ShardRefusal> {
+        let is_checked = check_sharing(ring).is_ok();
         check_sharing(next).err().filter(|_| is_checked)
     }
 

@@ -14,7 +14,7 @@ use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::local_reader::SnapshotRefusal;
-use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME, PAUSE_TIME};
+use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME};
 use crate::http::access::caller_of;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -39,18 +39,6 @@ pub(super) async fn roster(api: Api) -> Answer {
 
 pub(super) async fn hold(api: Api) -> Answer {
     begin(api.node.records.backup_holds(), HOLD_TIME)
-}
-
-/// `/backup/pauses`: pauses the writes of strong keys that this node decides.
-pub(super) async fn pause(api: Api) -> Answer {
-    begin(api.node.records.backup_pauses(), PAUSE_TIME)
-}
-
-/// `/backup/pauses/{hold}`: ends a pause, and says whether it has lasted until now.
-pub(super) async fn end_pause(api: Api, hold: web::Path<String>) -> Answer {
-    let has_lasted =
-        u64::from_str_radix(&hold, 16).is_ok_and(|it| api.node.records.backup_pauses().end(it));
-    Ok(line(&json!({"has_lasted": has_lasted})))
 }
 
 fn begin(holds: &BackupHolds, time: Duration) -> Answer {

@@ -114,7 +114,6 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
     for (labels, count) in counts.commands() {
         page.count(is::REDIS_COMMANDS, &labels, count);
     }
-    page.count(is::REDIS_SCRIPTS_APART, &[], counts.scripts_apart());
     page.count(
         is::REDIS_MULTIS_APART,
         &[],
@@ -215,20 +214,21 @@ fn caches(page: &mut MetricsPage, node: &AdminHandle) {
         &[],
         board.expired.load(Relaxed) + shard.expired,
     );
-    page.count(
-        is::EVICTED,
-        &[],
-        board.evicted.load(Relaxed) + shard.evicted,
-    );
+    page.count(is::EVICTED, &[], shard.evicted);
     let on_shard = node.boards.shard().caches().clone();
-    for pool in board.pools().iter() {
-        let prefix = [pool.rule.prefix.as_str()];
-        page.count(is::CACHE_SIZE, &prefix, pool.rule.size.unwrap_or(0));
-        let own = on_shard.iter().find(|it| it.prefix == pool.rule.prefix);
-        let used = pool.figures().bytes + own.map_or(0, |it| it.bytes);
-        let refuses = pool.refusal.is_some() || own.is_some_and(|it| it.refuses_writes);
-        page.count(is::CACHE_USED, &prefix, used);
-        page.flag(is::CACHE_REFUSING, &prefix, refuses);
+    let view = node.view();
+    for rule in view.ring.iter().flat_map(|it| &it.membership.caches) {
+        let (prefix, Some(size)) = ([rule.prefix.as_str()], rule.size) else {
+            continue;
+        };
+        let own = on_shard.iter().find(|it| it.prefix == rule.prefix);
+        page.count(is::CACHE_SIZE, &prefix, size);
+        page.count(is::CACHE_USED, &prefix, own.map_or(0, |it| it.bytes));
+        page.flag(
+            is::CACHE_REFUSING,
+            &prefix,
+            own.is_some_and(|it| it.refuses_writes),
+        );
     }
 }
 
@@ -236,9 +236,6 @@ fn strong(page: &mut MetricsPage, node: &AdminHandle) {
     for rule in node.view().ring.iter().flat_map(|it| StrongPrefix::all(it)) {
         page.count(is::STRONG_RULES, &[&rule.prefix, rule.state_name()], 1);
     }
-    let own = node.boards.terms().figures();
-    page.count(is::STRONG_HELD, &[], own.held as u64);
-    page.count(is::STRONG_TAKEOVERS, &[], own.takeovers);
     let (pulls, counts) = (node.records.pulls(), node.records.pulls().counts());
     page.count(is::HUGE_PULLS, &[], pulls.open() as u64);
     page.count(
@@ -253,11 +250,6 @@ fn strong(page: &mut MetricsPage, node: &AdminHandle) {
     );
     page.count(is::HUGE_COPIES, &[], counts.copies.load(Relaxed));
     page.count(is::HUGE_GARBAGE, &[], counts.garbage.load(Relaxed));
-    page.count(
-        is::STRONG_WITHOUT_MAJORITY,
-        &[],
-        own.without_majority as u64,
-    );
 }
 
 fn shard(page: &mut MetricsPage, node: &AdminHandle) {
@@ -364,10 +356,7 @@ fn members(page: &mut MetricsPage, node: &AdminHandle) {
         let in_state = members.filter(|m| node.state_of(ring, &m.id) == state);
         page.count(is::MEMBERS, &[&state.to_string()], in_state.count() as u64);
     }
-    let passed_over = node.boards.handovers().passed_over();
     for member in &ring.members {
-        let writes = passed_over.get(&member.id).map_or(0, |it| it.writes);
-        page.count(is::WITHOUT_HANDOVER, &[member.id.as_str()], writes);
         if let Some(health) = node.health_of(&member.id) {
             peer(page, member.id.as_str(), &health);
         }

@@ -6,12 +6,10 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::api::{Api, names};
-use super::status::extend;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
 use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
-use crate::dynamo::ring::Strength;
 use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::version::{Dot, WriterId};
 use crate::http::access::caller_of;
@@ -59,18 +57,12 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
     }
     let partition = key.hash().partition();
     let row = ring.placement(partition);
-    let mut shown = json!({
-        "partition": partition.number(),
+    let shown = json!({ "partition": partition.number(),
         "hash": hash,
         "owners": names(&row.owners),
         "incoming": row.incoming.as_deref().map(names),
         "fallbacks": names(&ring.fallbacks(partition)),
     });
-    let strength = ring.strength(key.as_bytes());
-    if strength != Strength::Ordinary {
-        let holder = api.node.boards.terms().holder(&ring, partition);
-        extend(&mut shown, json!({"strength": strength, "holder": holder}));
-    }
     Ok(line(&shown))
 }
 

@@ -15,6 +15,7 @@ use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
 use crate::dynamo::ring::{Change, KeyChange, LACK_OF_HOME, PlanError, Ring, Strength};
 use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
+use crate::http::admin_api::api::AdminApi;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::verdict::site_event;
@@ -253,12 +254,12 @@ async fn apply_to(
     let removes_home = matches!(change, SiteChange::Home(_, None));
     let mut next = change.clone().after(before).map_err(refused)?;
     let wanted = next_ring(&ring, &Change::Link(next.clone().into()))?;
-    if let Some(why) = wanted.and_then(|it| api.refusal_for_shard(&ring, &it)) {
+    if let Some(why) = wanted.and_then(|it| AdminApi::refusal_for_shard(&ring, &it)) {
         return Err(refused(advice_on_sharing(why, &change, &next)));
     }
-    // In the first generation no shared key has been strong, and a home can be removed during a cut.
+
     if removes_home
-        && before.is_some_and(|it| it.generation > 0 && *it != next)
+        && before.is_some_and(|it| *it != next)
         && let Some(why) = api.node.sites.objection_to(next.clone()).await?
     {
         return Err(refused(why));

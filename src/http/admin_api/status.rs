@@ -31,10 +31,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         });
         extend(shown, of_ring);
     }
-    let redis = |address| {
-        json!({"address": address, "connections": node.redis.open(), "unsupported": node.redis.unsupported(),
-            "not_atomic": node.redis.not_atomic()})
-    };
+    let redis = |address| json!({"address": address, "connections": node.redis.open(), "unsupported": node.redis.unsupported()});
     let more = json!({
         "incarnation": store.incarnation,
         "boot": store.boot,
@@ -118,8 +115,8 @@ pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Val
             "staged": ring.membership.staged.iter().map(ToString::to_string).collect::<Vec<_>>(),
         });
         // Without rules, members of different releases show the same ring.
-        if ring.has_strong_rules() {
-            extend(&mut shown, json!({"strong": StrongPrefix::all(ring)}));
+        if let rules @ [_, ..] = &StrongPrefix::all(ring)[..] {
+            extend(&mut shown, json!({"strong": rules}));
         }
         shown
     };
@@ -186,10 +183,6 @@ fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
         "clock_lead_ms": health.as_ref().and_then(|health| health.clock_lead()),
         "queued": health.as_ref().map_or(0, |health| health.queued()),
     });
-    if let Some(count) = api.node.boards.handovers().passed_over().get(&member.id) {
-        let count = json!({"writes": count.writes, "seconds_ago": count.last.elapsed().as_secs()});
-        extend(&mut shown, json!({"without_handover": count}));
-    }
     if let Some(problem) = standing.problems.get(&member.id) {
         extend(&mut shown, json!({"problem": problem}));
     }

@@ -41,7 +41,6 @@ pub(in crate::http) async fn for_backup(
     let ring = reader(&request)?.ring().map_err(refusal(&api))?;
     let admins = ring.members.iter().map(|it| it.addresses.admin.clone());
     answer.cluster.admins = admins.collect();
-    answer.cluster.caches = Some(ring.cached_keys());
     answer.cluster.rules = Some(rules_digest(&ring));
     Ok(line(&answer))
 }
@@ -58,7 +57,7 @@ pub(in crate::http) async fn states_for_backup(
     let keys = names.and_then(|names| names.into_iter().map(|it| Key::new(it).ok()).collect());
     let why = || format!("Send a list of at most {ROUND_KEYS} keys in MessagePack");
     let keys = keys.ok_or_else(|| Code::BodyInvalid.saying(why()))?;
-    let states = reader(&request)?.states(keys).await;
+    let states = reader(&request)?.merged_copies(keys).await;
     let states = rmp_serde::to_vec_named(&states.map_err(refusal(&api))?);
     Ok(HttpResponse::Ok()
         .content_type("application/octet-stream")
@@ -91,6 +90,8 @@ async fn changes(
     let caches = ring.cached_keys();
     let evicting = caches.prefixes().filter(|it| overlaps(it.as_bytes()));
     answer.cluster.evicting = evicting.map(str::to_owned).collect();
+    let caches = ring.membership.caches.iter().filter(|it| it.size.is_some());
+    answer.cluster.cache_prefixes = caches.map(|it| it.prefix.clone()).collect();
     answer.cluster.key_table = ring.has_shard().then(|| ring.key_table().clone());
     Ok(answer)
 }

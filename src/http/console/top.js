@@ -12,7 +12,7 @@ const figure = (text) => make("td", { class: "num" }, text);
 // A table cell with each wait that took at least a tenth of the request's time, followed by the slowest node.
 function waited({ waits, took_us: took }) {
   if (!waits) return make("td", { class: "waits" });
-  const long = ["admission", "lock", "deciding_owner", "replicas"].filter((part) => 10 * waits[part + "_us"] >= took);
+  const long = ["admission", "deciding_owner", "replicas"].filter((part) => 10 * waits[part + "_us"] >= took);
   const parts = long.map((part) => `${part.replace("_", " ")} ${micros(waits[part + "_us"])}`);
   if (waits.slowest_node) parts.push("slowest " + waits.slowest_node);
   return make("td", { class: "quiet waits" }, parts.join(", "));

@@ -162,14 +162,9 @@ fn why(fault: Fault) -> &'static str {
         Fault::NotReady => "has not fetched the partition yet",
         Fault::Flipped => "has handed the partition over to its new owners",
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
-        Fault::HandedOver => "starts or stops",
-        Fault::Locked(_) | Fault::Abandoned => "has locked the key for a transaction",
         Fault::Huge(_) => "has too much to show",
-        Fault::Pulling | Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => {
-            "lacks earlier changes"
-        }
+        Fault::Pulling | Fault::Behind => "lacks earlier changes",
         Fault::Objects(_) => "does not confirm the write",
-        Fault::Fenced => "has promised a later term",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",
         Fault::Unreachable | Fault::Broken | Fault::TimedOut => "does not answer",

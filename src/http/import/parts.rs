@@ -18,8 +18,7 @@ impl Import {
     /// Refuses a part, also an empty one, unless its key may become huge.
     pub(super) fn check_part(&self, key: &Key, from: Option<u32>) -> Result<(), ApiError> {
         let key = key.as_bytes();
-        let may_grow = || self.is_on_shard(key) || self.ring.iter().any(|it| it.lets_grow(key));
-        if from.is_some() && !may_grow() {
+        if from.is_some() && !self.is_on_shard(key) {
             return Err(Code::TooManyEntries.saying(NOT_UNBOUNDED.to_owned()));
         }
         Ok(())

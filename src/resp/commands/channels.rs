@@ -13,7 +13,7 @@ use crate::commands::arguments::{Parsed, SYNTAX, after_name, count, fixed, is};
 use crate::commands::grants::{TRACKING_ONLY, check_channel, check_length, check_message};
 use crate::commands::reply::RespReply;
 use crate::executor::glob;
-use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES, REDIS_BUFFER_BYTES};
+use crate::limits::{CHANNEL_PATTERNS, REDIS_BUFFER_BYTES};
 use crate::resp::client::{channel_for, is_redirected, shown_channel};
 use crate::resp::database::Database;
 use crate::security::tokens::{Caller, Grant};
@@ -83,12 +83,7 @@ pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
     let [command, channel, payload] = &args[..] else {
         return Err(SYNTAX);
     };
-    let limit = if db.server.has_shard {
-        REDIS_BUFFER_BYTES
-    } else {
-        MESSAGE_BYTES
-    };
-    check_message(db.caller.as_ref(), channel, payload, limit)?;
+    check_message(db.caller.as_ref(), channel, payload, REDIS_BUFFER_BYTES)?;
     let channel = topic_of(&db, kind_of(command), channel);
     if channel.kind == TopicKind::Event {
         return Err(fixed(
@@ -97,10 +92,6 @@ pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
     }
     if is_redirected(&channel) {
         return Err(TRACKING_ONLY);
-    }
-    if let Some(workspace) = db.workspace() {
-        workspace.publish_later(args.clone())?;
-        return Ok(count(db.server.channels.receivers(&channel)));
     }
     let reached = db.server.channels.publish(&channel, payload).await;
     reached.map(count).ok_or(fixed(

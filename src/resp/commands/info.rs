@@ -67,7 +67,6 @@ async fn keyspace(db: &Database) -> String {
             COUNT_TIME,
             count_keys(Database {
                 caller: None,
-                scope: None,
                 ..db.clone()
             }),
         )
@@ -99,10 +98,7 @@ async fn count_on_shard(db: &Database) -> Parsed<DatabaseLines> {
 }
 
 async fn caches_on_shard(db: &Database) -> Option<Vec<ShardCache>> {
-    if !db.server.has_shard
-        || db.server.view.load().awaits_shard()
-        || db.server.cache_rules(db.number).is_empty()
-    {
+    if db.server.view.load().awaits_shard() || db.server.cache_rules(db.number).is_empty() {
         return None;
     }
     let asked = db.forward(vec![ShardRequest::CacheFigures], false);
@@ -113,7 +109,7 @@ async fn caches_on_shard(db: &Database) -> Option<Vec<ShardCache>> {
 }
 
 async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
-    if db.server.has_shard && !db.server.view.load().key_table().has_redis_exceptions() {
+    if !db.server.view.load().key_table().has_redis_exceptions() {
         return count_on_shard(&db).await;
     }
     let mut list = list_of(&db, Grant::Read, b"*")?;
@@ -204,16 +200,9 @@ impl RespServer {
     /// data instead of the resident memory, because monitoring tools compare it with `maxmemory`.
     fn memory(&self, db: &Database, on_shard: &[ShardCache]) -> String {
         let (rules, resident) = (self.cache_rules(db.number), Process::resident());
-        let held = |rule| {
-            db.node
-                .caches()
-                .with_pool(rule, |it| it.figures_of_all().of_cluster())?
-        };
         let is_own = |it: &&ShardCache| rules.iter().any(|rule| rule.prefix == it.prefix);
         let on_shard = on_shard.iter().filter(is_own).map(|it| it.bytes);
-        let cached = (rules.iter().filter_map(held).map(|it| it.bytes))
-            .chain(on_shard)
-            .sum();
+        let cached = on_shard.sum();
         let used = if rules.is_empty() {
             resident
         } else {
@@ -236,16 +225,11 @@ impl RespServer {
         let connections = self.counts.connections();
         let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
         let (counts, caches) = (&self.counts, db.node.caches());
-        let [received, sent, expired, evicted] = [
-            &counts.received,
-            &counts.sent,
-            &caches.expired,
-            &caches.evicted,
-        ]
-        .map(|it| it.load(Relaxed));
+        let [received, sent, expired] =
+            [&counts.received, &counts.sent, &caches.expired].map(|it| it.load(Relaxed));
         let [hits, misses] = self.in_flight.counts().hits_and_misses();
         let shard = db.node.shard_counts();
-        let [expired, evicted] = [expired + shard.expired, evicted + shard.evicted];
+        let [expired, evicted] = [expired + shard.expired, shard.evicted];
         let [hits, misses] = [hits + shard.hits, misses + shard.misses];
         let [channels, patterns, shards] =
             [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));

@@ -18,7 +18,6 @@ use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::transaction::RunStop;
 use crate::executor::glob;
 use crate::resp::database::Database;
 use crate::security::tokens::Grant;
@@ -240,14 +239,6 @@ impl<'a> KeyPages<'a> {
 /// The list of the keys that have the grant, and begin as the pattern does.
 pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
     let prefix = [&db.prefix()[..], &glob::literal_prefix(pattern)].concat();
-    // Strong keys have no way to run command by command. Only the list of keys is then not exact.
-    let is_strong = || (db.server.view.load().ring.iter()).any(|it| it.is_strong(&prefix));
-    if let Some(workspace) = db
-        .workspace()
-        .filter(|_| grant == Grant::Write || !is_strong())
-    {
-        return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
-    }
     let mut within = granted_prefixes(db.caller.as_deref(), db.number, prefix, grant)?;
     within.retain(|prefix| prefix.len() <= longest_key(prefix));
     let mut options = db.options();

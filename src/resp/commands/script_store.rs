@@ -61,7 +61,9 @@ impl Database {
         let returned = match stored.await {
             // The script is not stored, but this node remembers it. Another node answers NOSCRIPT, and
             // the client then loads the script again.
-            Err(_) if self.are_disks_full() => return Ok(RespReply::Bulk(hash)),
+            Err(why) if why.error_text().is_some_and(|it| it.starts_with(b"OOM")) => {
+                return Ok(RespReply::Bulk(hash));
+            }
             returned => returned?,
         };
         if returned == Returned::Refused(CommandError::TooLarge) {

@@ -11,6 +11,7 @@ use crate::commands::arguments::{Parsed, count, fixed, integer};
 use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
+use crate::dynamo::ring::KeyEngineKind;
 use crate::dynamo::sites::SiteName;
 use crate::executor::write_of;
 use crate::resp::database::Database;
@@ -50,21 +51,30 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
     let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
     let homes = db.client.state().homes.clone();
     let mut unconfirmed = Vec::new();
-    for (home, (key, mut confirmed)) in homes {
+    for ((home, engine), (key, mut confirmed)) in homes {
+        let is_strong =
+            engine == KeyEngineKind::Shard || db.server.view.load().has_given_up(key.as_bytes());
         unconfirmed.extend((confirmed == 0).then(|| home.clone()));
         // Nothing more can be learned from a home that was forgotten, or from one on the ring that was replaced.
         let is_listed =
             (db.server.view.load().linking()).is_some_and(|it| it.list.sites.contains(&home));
-        let can_tell =
-            is_listed && (db.shard.is_some() || db.home_of(&key).as_ref() == Some(&home));
+        let can_tell = is_listed && (is_strong || db.home_of(&key).as_ref() == Some(&home));
         while can_tell
             && confirmed < reached.min(sites)
-            && (timeout_at(deadline, spread(db, (&home, &key), confirmed + 2)).await).is_ok()
+            && (timeout_at(
+                deadline,
+                spread(db, (&home, &key, is_strong), confirmed + 2),
+            )
+            .await)
+                .is_ok()
         {
             confirmed += 1;
         }
         reached = reached.min(confirmed);
-        db.client.state().homes.insert(home, (key, confirmed));
+        db.client
+            .state()
+            .homes
+            .insert((home, engine), (key, confirmed));
     }
     // After a rejoin the other sites have all writes that are left. Like Redis after a failover, the node then ends the
     // connection, since no later count would be true for it either.
@@ -78,12 +88,12 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
 
 /// Returns when so many sites have all earlier writes of the key's home. On the ring, the home answers a write only
 /// then, and this one changes nothing.
-async fn spread(db: &Database, (home, key): (&SiteName, &Key), sites: usize) {
-    if let Some(shard) = &db.shard {
+async fn spread(db: &Database, (home, key, is_strong): (&SiteName, &Key, bool), sites: usize) {
+    if let Some(shard) = db.shard.as_ref().filter(|_| is_strong) {
         return shard.homes.await_copies(home, sites - 1).await;
     }
     let write = || Write {
-        operation: write_of(key.clone(), &[KeyCommand::Version], None),
+        operation: write_of(key.clone(), &[KeyCommand::Version]),
         options: Options {
             sites,
             ..db.options()

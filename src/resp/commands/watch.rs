@@ -8,7 +8,7 @@ use crate::commands::engine::KEYS_AT_ONCE;
 use crate::commands::failures::UNKNOWN;
 use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
-use crate::limits::{TRANSACTION_KEYS, VALUE_BYTES};
+use crate::limits::{VALUE_BYTES, WATCHED_KEYS};
 use crate::resp::database::Database;
 
 const TOO_MANY: RespReply =
@@ -30,8 +30,7 @@ async fn note(db: &Database, keys: &[Bytes]) -> Parsed<()> {
             0
         });
     }
-    if all.len() > TRANSACTION_KEYS || all.keys().map(|it| it.1.len()).sum::<usize>() > VALUE_BYTES
-    {
+    if all.len() > WATCHED_KEYS || all.keys().map(|it| it.1.len()).sum::<usize>() > VALUE_BYTES {
         return Err(TOO_MANY);
     }
     let read = async |key: &Bytes| {

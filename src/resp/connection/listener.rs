@@ -7,9 +7,7 @@ use std::sync::Arc;
 use actix_service::fn_service;
 use tokio::io::AsyncWriteExt;
 
-use super::batch::CommandBatch;
-use super::execute::give_way;
-use super::pipeline::{CommandPipeline, RunBatch, RunOnShard};
+use super::pipeline::{CommandPipeline, NodeCommand, RunAlone, RunOnShard};
 use super::session::RespSession;
 use super::socket::RespConnection;
 use crate::actors::requests::handle::NodeHandle;
@@ -30,7 +28,7 @@ use crate::wire::trace::TraceId;
 pub struct RedisWorker {
     pub node: NodeHandle,
     pub reader: WatchReader,
-    pub shard: Option<ShardWays>,
+    pub shard: ShardWays,
 }
 
 /// Adds the listener. `open` is called once for each worker, on its thread.
@@ -43,14 +41,13 @@ pub fn listen(
     listeners.add(server.address, move || {
         let worker = open();
         let own = database_of(worker.node, worker.shard, &server);
-        actix::spawn(server.clone().serve_tracking(worker.reader, own.options()));
-        actix::spawn(own.clone().settle_pops());
+        actix::spawn(server.clone().serve_tracking(worker.reader));
         let (own, stopping) = (Rc::new(own), stopping.clone());
         fn_service(move |stream: Socket| {
             let (own, stopping) = (own.clone(), stopping.clone());
             async move {
                 let server = &own.server;
-                // The session needs the rules to decide how a MULTI runs.
+                // The rules say which engine has a key.
                 if server.view.load().ring.is_none() {
                     Box::pin(own.node.await_start()).await;
                 }
@@ -93,8 +90,11 @@ async fn serve(
         return CloseReason::Handshake;
     };
     let session = RespSession::new(server.clone(), client);
-    let on_shard = (own.shard.is_some()).then(|| shard_runner(own.clone(), session.client.clone()));
-    let pipeline = CommandPipeline::new(runner(own.clone())).with_shard(on_shard);
+    let client = &session.client;
+    let pipeline = CommandPipeline::new(
+        runner(own.clone(), client.clone()),
+        shard_runner(own.clone(), client.clone()),
+    );
     let connection = RespConnection::new(stream, permit.activity(), session, pipeline);
     let reason = connection.serve(stopping).await;
     if server.pops.is_stopping() {
@@ -104,21 +104,17 @@ async fn serve(
 }
 
 /// A worker's own handle, from which those of its clients are made.
-fn database_of(node: NodeHandle, shard: Option<ShardWays>, server: &Arc<RespServer>) -> Database {
+fn database_of(node: NodeHandle, shard: ShardWays, server: &Arc<RespServer>) -> Database {
     Database {
         node: node.into(),
-        shard: shard.map(Rc::new),
+        shard: Some(shard.into()),
         server: server.clone(),
         client: Arc::default(),
         number: 0,
         caller: None,
         version: RespVersion::Two,
         collection: None,
-        scope: None,
-        seeds: None,
         has_allowance: false,
-        patient_until: None,
-        tracked: None,
         trace: TraceId::given_or_new(None),
     }
 }
@@ -131,9 +127,6 @@ fn for_client(own: &Database, client: Arc<RespClient>) -> Database {
         client,
         caller: None,
         collection: None,
-        scope: None,
-        seeds: None,
-        tracked: None,
         trace: TraceId::given_or_new(None),
         ..*own
     }
@@ -146,41 +139,25 @@ fn shard_runner(own: Rc<Database>, client: Arc<RespClient>) -> RunOnShard {
     })
 }
 
-/// Runs batches on the node, counts their commands, and notes the slow ones.
-fn runner(own: Rc<Database>) -> RunBatch {
-    Rc::new(move |batch: CommandBatch| {
+/// Runs a command for the node, counts it, and notes it if it is slow.
+fn runner(own: Rc<Database>, client: Arc<RespClient>) -> RunAlone {
+    Rc::new(move |command: NodeCommand| {
         let database = Database {
-            number: batch.database,
-            caller: batch.caller,
-            version: batch.version,
-            collection: batch.collection,
-            tracked: batch.tracked,
-            ..for_client(&own, batch.client)
+            number: command.database,
+            caller: command.caller,
+            version: command.version,
+            ..for_client(&own, client.clone())
         };
         Box::pin(async move {
-            let (began, server) = (monotonic(), &database.server);
-            let run = async |db: &Database| match &batch.watched {
-                None => db.execute_joined(&batch.commands, &batch.seams).await,
-                Some(watched) => Box::pin(db.execute_isolated(&batch.commands, watched)).await,
-            };
-            let may_wait = batch.commands.first().is_some_and(|it| it.0.may_wait());
-            let replies = if database.serves_workers(&batch.commands) {
-                Box::pin(database.with_patience(run)).await
-            } else {
-                run(&database).await
-            };
+            let (began, server, (row, words)) = (monotonic(), &database.server, &command.sent);
+            database.node.await_start().await;
+            let reply = database.run_on_several(row, words).await;
             let sender = (database.caller.as_ref(), &*database.client);
-            let answered = batch.commands.iter().rev().zip(replies.iter().rev());
-            for (done, ((command, words), reply)) in answered.enumerate() {
-                give_way(done).await;
-                server.note_answer((Some(command), words), reply, sender);
+            server.note_answer((Some(row), words), &reply, sender);
+            if !row.may_wait() {
+                (server.slowlog).note(words, monotonic().duration_since(began), sender);
             }
-            if let Some((_, first)) = batch.commands.first().filter(|_| !may_wait) {
-                server
-                    .slowlog
-                    .note(first, monotonic().duration_since(began), sender);
-            }
-            replies
+            reply
         })
     })
 }

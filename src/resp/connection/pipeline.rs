@@ -1,49 +1,48 @@
 //! The commands of one connection, from their arrival to their answers.
 //!
-//! Commands on different keys run at the same time, as far as [`super::order`] allows. Those on one key
-//! run in order, and those that have waited for the same key run as one batch. Any other command runs
-//! alone. Commands on the shard keep their order in a lane of their own. Answers leave in the order of their commands.
+//! Commands on keys run in their order, with one batch in flight. A command for the node runs alone. Answers leave in the
+//! order of their commands.
 
-mod running;
 mod shard_lane;
-#[cfg(test)]
-mod tests;
+
+use crate::commands::row::SentCommand;
+use crate::security::tokens::Caller;
 
 use std::collections::VecDeque;
-use std::collections::hash_map::Entry;
-use std::mem::take;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Context;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use fnv::FnvHashMap;
 use futures_util::future::LocalBoxFuture;
 
-use self::running::{NumberedWork, RunningWork};
 pub(super) use self::shard_lane::RunOnShard;
 use self::shard_lane::ShardLane;
-use super::batch::CommandBatch;
-use super::order::OrderKinds;
 use crate::commands::encoder::{RespVersion, encoded_bytes};
 use crate::commands::reply::{HeldElements, RespReply};
-use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE, REDIS_REPLY_BYTES};
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_PIPELINE, REDIS_REPLY_BYTES};
 use crate::resp::protocol::output::RespOutput;
 use crate::resp::shard::ShardWork;
 
 /// An idle connection keeps room for this many commands.
 const KEPT_COMMANDS: usize = 64;
 
-/// Runs a batch, and returns one answer for each command.
-pub(super) type RunBatch = Rc<dyn Fn(CommandBatch) -> LocalBoxFuture<'static, Vec<RespReply>>>;
+/// Runs a command for the node.
+pub(super) type RunAlone = Rc<dyn Fn(NodeCommand) -> LocalBoxFuture<'static, RespReply>>;
+
+/// A command that the node answers, with the state that its connection had when it arrived.
+pub(super) struct NodeCommand {
+    pub(super) sent: SentCommand,
+    pub(super) database: u8,
+    pub(super) caller: Option<Arc<Caller>>,
+    pub(super) version: RespVersion,
+}
 
 /// What has to run before a command can be answered.
 pub(super) enum CommandWork {
     Nothing,
-    OnKey(Bytes, CommandBatch),
-    Alone(Vec<CommandBatch>),
-    OnShard(ShardWork),
+    Alone(NodeCommand),
+    OnKeys(ShardWork),
 }
 
 /// The answer to a command, or how it is made from the results of its work.
@@ -51,10 +50,8 @@ pub(super) enum PlannedReply {
     Known(RespReply),
     /// The only result.
     Result,
-    /// The array of EXEC. The results fill its gaps.
+    /// The array of EXEC, whose gaps the results fill. The first result takes its place unless it is `OK`.
     Transaction(QueuedReplies),
-    /// The same after WATCH. The first result takes its place unless it is `OK`.
-    Watched(QueuedReplies),
 }
 
 /// Each with the version at its turn, which a queued HELLO changes.
@@ -66,37 +63,24 @@ struct Unanswered {
     version: RespVersion,
     /// The size of its arguments, and later of its answer.
     bytes: usize,
-    /// The kinds of its work on one key, until that has ended.
-    kinds: OrderKinds,
 }
-
-/// A database and a key.
-type DatabaseKey = (u8, Bytes);
 
 /// The command that runs alone. No further command is accepted until it has ended.
 enum Exclusive {
-    Waiting(usize, Vec<CommandBatch>),
-    Running,
+    Waiting(NodeCommand),
+    Running(LocalBoxFuture<'static, RespReply>),
 }
 
 /// Schedules the unanswered commands of one connection, and returns their answers in the order of the commands.
 pub(super) struct CommandPipeline {
-    run: RunBatch,
-    run_on_shard: Option<RunOnShard>,
+    run_alone: RunAlone,
+    run_on_shard: RunOnShard,
     shard: ShardLane,
     unanswered: VecDeque<Unanswered>,
     /// The number of the first unanswered command.
     first: usize,
     bytes: usize,
-    /// The keys that are in use, with the commands that wait for each. They are too few for a client
-    /// to gain anything by collisions.
-    keys: FnvHashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
-    /// Those among them whose commands wait for other keys, or until answers have left.
-    paused: Vec<DatabaseKey>,
-    /// The kinds of all commands since no key was in use. While all are plain, none waits for another key.
-    kinds: OrderKinds,
-    exclusive: Option<Exclusive>,
-    running: RunningWork,
+    exclusive: Option<(usize, Exclusive)>,
     /// The elements of the pops whose answers are encoded, and may not have left yet.
     pub(super) taken: Vec<Arc<dyn HeldElements>>,
     /// Whether the client has left, so that the elements of further pops must return.
@@ -106,29 +90,18 @@ pub(super) struct CommandPipeline {
 }
 
 impl CommandPipeline {
-    pub(super) fn new(run: RunBatch) -> Self {
+    pub(super) fn new(run_alone: RunAlone, run_on_shard: RunOnShard) -> Self {
         Self {
-            run,
-            run_on_shard: None,
+            run_alone,
+            run_on_shard,
             shard: ShardLane::default(),
             unanswered: VecDeque::new(),
             first: 0,
             bytes: 0,
-            keys: FnvHashMap::default(),
-            paused: Vec::new(),
-            kinds: OrderKinds::NONE,
             exclusive: None,
-            running: RunningWork::default(),
             taken: Vec::new(),
             is_deserted: false,
             has_hung_up: false,
-        }
-    }
-
-    pub(super) fn with_shard(self, run_on_shard: Option<RunOnShard>) -> Self {
-        Self {
-            run_on_shard,
-            ..self
         }
     }
 
@@ -139,9 +112,7 @@ impl CommandPipeline {
 
     /// Whether another command may be pushed.
     pub(super) fn has_room(&self) -> bool {
-        self.exclusive.is_none()
-            && self.unanswered.len() < REDIS_PIPELINE
-            && self.keys.len() < REDIS_KEYS_AT_ONCE
+        self.exclusive.is_none() && self.unanswered.len() < REDIS_PIPELINE
     }
 
     /// The size of the arguments and answers that it holds.
@@ -163,7 +134,7 @@ impl CommandPipeline {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        !self.running.is_empty() || self.shard.is_running()
+        matches!(self.exclusive, Some((_, Exclusive::Running(_)))) || self.shard.is_running()
     }
 
     /// Whether it has no command, or only one that the shard has yet to answer.
@@ -172,83 +143,51 @@ impl CommandPipeline {
     }
 
     /// Accepts the next command, and starts its work unless that has to wait.
-    pub(super) fn push(
-        &mut self,
-        mut work: CommandWork,
-        reply: PlannedReply,
-        version: RespVersion,
-    ) {
+    pub(super) fn push(&mut self, work: CommandWork, reply: PlannedReply, version: RespVersion) {
         let number = self.first + self.unanswered.len();
-        let (bytes, kinds) = match &mut work {
-            CommandWork::Nothing => (0, OrderKinds::NONE),
-            CommandWork::OnKey(key, batch) => {
-                batch.kinds = batch.kinds.on_key(key);
-                (batch.bytes(), batch.kinds)
-            }
-            CommandWork::Alone(all) => {
-                (all.iter().map(CommandBatch::bytes).sum(), OrderKinds::NONE)
-            }
-            CommandWork::OnShard(work) => (work.bytes(), OrderKinds::NONE),
+        let bytes = match &work {
+            CommandWork::Nothing => 0,
+            CommandWork::Alone(command) => (command.sent.1.iter())
+                .map(|it| size_of::<Bytes>() + it.len())
+                .sum(),
+            CommandWork::OnKeys(work) => work.bytes(),
         };
-        if self.keys.is_empty() {
-            self.kinds = OrderKinds::NONE;
-        }
-        let must_wait = self.must_wait(kinds, 0..number);
-        (self.bytes, self.kinds) = (self.bytes + bytes, self.kinds.with(kinds));
+        self.bytes += bytes;
         self.unanswered.push_back(Unanswered {
             reply,
             version,
             bytes,
-            kinds,
         });
         match work {
             CommandWork::Nothing => self.answer(number, &mut std::iter::empty()),
-            CommandWork::OnKey(key, batch) => match self.keys.entry((batch.database, key)) {
-                Entry::Occupied(mut waiting) => waiting.get_mut().push_back((number, batch)),
-                Entry::Vacant(free) if must_wait => {
-                    let waiting = free.insert_entry([(number, batch)].into());
-                    self.paused.push(waiting.key().clone());
-                }
-                Entry::Vacant(free) => {
-                    let key = free.insert_entry(VecDeque::new()).key().clone();
-                    self.start(key, vec![number], batch);
-                }
-            },
-            CommandWork::Alone(batches) => {
-                self.exclusive = Some(Exclusive::Waiting(number, batches));
+            CommandWork::Alone(command) => {
+                self.exclusive = Some((number, Exclusive::Waiting(command)));
                 self.start_exclusive();
             }
-            CommandWork::OnShard(work) => self.shard.push(number, work),
+            CommandWork::OnKeys(work) => self.shard.push(number, work),
         }
     }
 
     /// Drives the running work. Returns whether any has ended.
     pub(super) fn poll_work(&mut self, cx: &mut Context<'_>) -> bool {
-        for key in take(&mut self.paused) {
-            self.start_waiting(key);
-        }
-        let mut has_ended = self.poll_shard(cx);
-        while let Some(finished) = self.running.next_finished(cx) {
-            has_ended = true;
-            let mut results = finished.results.into_iter();
-            for number in finished.numbers {
-                self.answer(number, &mut results);
-            }
-            match finished.key {
-                Some(key) => self.start_waiting(key),
-                None => self.exclusive = None,
-            }
-            self.start_exclusive();
-        }
-        has_ended
+        let has_ended = self.poll_shard(cx);
+        let Some((number, Exclusive::Running(reply))) = &mut self.exclusive else {
+            return has_ended;
+        };
+        let (number, Poll::Ready(reply)) = (*number, reply.as_mut().poll(cx)) else {
+            return has_ended;
+        };
+        self.exclusive = None;
+        self.answer(number, &mut std::iter::once(reply));
+        true
     }
 
     /// When the pipeline is full, only the command whose answer leaves next may start a batch.
     fn poll_shard(&mut self, cx: &mut Context<'_>) -> bool {
-        if let (Some(next), Some(run)) = (self.shard.next_to_start(), &self.run_on_shard)
+        if let Some(next) = self.shard.next_to_start()
             && (self.bytes < REDIS_BUFFER_BYTES || next == self.first)
         {
-            self.shard.start(run);
+            self.shard.start(&self.run_on_shard);
         }
         let Some((numbers, results)) = self.shard.poll(cx) else {
             return false;
@@ -283,80 +222,16 @@ impl CommandPipeline {
         }
         if self.unanswered.is_empty() && self.unanswered.capacity() > KEPT_COMMANDS {
             self.unanswered.shrink_to(KEPT_COMMANDS);
-            self.keys.shrink_to(KEPT_COMMANDS);
         }
         self.first > before
     }
 
-    fn start(&mut self, key: DatabaseKey, numbers: Vec<usize>, batch: CommandBatch) {
-        let (key, results) = (Some(key), (self.run)(batch));
-        self.running.push(NumberedWork {
-            key,
-            numbers,
-            results,
-        });
-    }
-
-    /// The kinds of the commands with these numbers that have not ended.
-    fn unfinished(&self, numbers: Range<usize>) -> impl Iterator<Item = OrderKinds> {
-        let [from, to] = [numbers.start, numbers.end].map(|it| it.saturating_sub(self.first));
-        self.unanswered.range(from..to).map(|command| command.kinds)
-    }
-
-    fn must_wait(&self, kinds: OrderKinds, earlier: Range<usize>) -> bool {
-        kinds.must_follow(self.kinds) && self.unfinished(earlier).any(|it| kinds.must_follow(it))
-    }
-
-    /// Starts the commands that wait for a key as one batch, or releases the key.
-    fn start_waiting(&mut self, key: DatabaseKey) {
-        let Some((first, next)) = self.keys.get(&key).and_then(VecDeque::front) else {
-            self.keys.remove(&key);
-            return;
-        };
-        // When it is full, only the command whose answer leaves next may add to it.
-        let is_full = self.bytes >= REDIS_BUFFER_BYTES && *first != self.first;
-        if is_full || self.must_wait(next.kinds, 0..*first) {
-            return self.paused.push(key);
-        }
-        let mut waiting = self.keys.get_mut(&key).map_or_default(take);
-        let Some((first, mut batch)) = waiting.pop_front() else {
-            return;
-        };
-        // The kinds of the unfinished commands on other keys, up to this number.
-        let (mut numbers, mut others, mut seen) = (vec![first], OrderKinds::NONE, 0);
-        while let Some((number, next)) = waiting.pop_front_if(|(number, next)| {
-            if next.kinds.must_follow(self.kinds) {
-                let kinds = self.unfinished(seen..*number).zip(seen.max(self.first)..);
-                let kinds = kinds.filter(|(_, at)| numbers.binary_search(at).is_err());
-                (others, seen) = (kinds.fold(others, |all, (one, _)| all.with(one)), *number);
-            }
-            !next.kinds.must_follow(others) && batch.can_join(next)
-        }) {
-            numbers.push(number);
-            batch.append(next);
-        }
-        self.keys.insert(key.clone(), waiting);
-        self.start(key, numbers, batch);
-    }
-
     fn start_exclusive(&mut self) {
-        if self.keys.is_empty()
-            && self.shard.is_empty()
-            && let Some(Exclusive::Waiting(number, batches)) = self.exclusive.take()
-        {
-            self.exclusive = Some(Exclusive::Running);
-            let run = self.run.clone();
-            self.running.push(NumberedWork {
-                key: None,
-                numbers: vec![number],
-                results: Box::pin(async move {
-                    let mut results = Vec::new();
-                    for batch in batches {
-                        results.extend(run(batch).await);
-                    }
-                    results
-                }),
-            });
+        let is_due = |it: &mut (usize, Exclusive)| {
+            self.shard.is_empty() && matches!(it.1, Exclusive::Waiting(_))
+        };
+        if let Some((number, Exclusive::Waiting(command))) = self.exclusive.take_if(is_due) {
+            self.exclusive = Some((number, Exclusive::Running((self.run_alone)(command))));
         }
     }
 
@@ -369,8 +244,7 @@ impl CommandPipeline {
         let mut reply = match std::mem::replace(&mut command.reply, PlannedReply::Result) {
             PlannedReply::Known(reply) => reply,
             PlannedReply::Result => result(),
-            PlannedReply::Transaction(replies) => filled(replies, command.version, result),
-            PlannedReply::Watched(replies) => match result() {
+            PlannedReply::Transaction(replies) => match result() {
                 verdict if verdict == RespReply::OK => filled(replies, command.version, result),
                 refusal => refusal,
             },
@@ -382,7 +256,6 @@ impl CommandPipeline {
         }
         self.bytes = self.bytes - command.bytes + bytes;
         (command.reply, command.bytes) = (PlannedReply::Known(reply), bytes);
-        command.kinds = OrderKinds::NONE;
     }
 }
 

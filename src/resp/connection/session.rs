@@ -4,20 +4,16 @@
 
 mod caching;
 mod commands;
-mod isolation;
 mod login;
 mod transaction;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use self::login::RespLogin;
 use self::transaction::{Transaction, discarded};
-use super::batch::CommandBatch;
-use super::order::OrderKinds;
-use super::pipeline::{CommandWork, PlannedReply};
+use super::pipeline::{CommandWork, NodeCommand, PlannedReply};
 use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
 use crate::commands::arguments::{Parsed, fixed, is};
@@ -27,8 +23,8 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::commands::subcommands::check_subcommand;
 use crate::commands::table::{find, unknown_command, when_alone};
+use crate::resp::client::ClientState;
 use crate::resp::client::RespClient;
-use crate::resp::collection::ReplyCollection;
 use crate::resp::commands::channels::check_topic;
 use crate::resp::server::RespServer;
 use crate::resp::shard::{RoutedCommand, ShardWork};
@@ -74,8 +70,7 @@ impl RespSession {
                 .channels
                 .unsubscribe((self.client.id, mailbox), &mailbox.topics());
         }
-        let state = std::mem::take(&mut *self.client.state());
-        self.server.workers.release(state.worked);
+        *self.client.state() = ClientState::default();
         (self.version, self.database) = Default::default();
         (self.login, self.transaction) = (None, None);
     }
@@ -171,7 +166,7 @@ impl RespSession {
             _ if matches!(command.run, CommandRun::Connection) => {
                 known(self.answer(command, &args))
             }
-            _ if self.server.has_shard && !matches!(command.run, CommandRun::Node(_)) => {
+            _ if !matches!(command.run, CommandRun::Node(_)) => {
                 let work = ShardWork {
                     caller: self.caller().cloned(),
                     tracked: self.tracked(),
@@ -184,16 +179,16 @@ impl RespSession {
                         args,
                     )],
                 };
-                (CommandWork::OnShard(work), PlannedReply::Result)
+                (CommandWork::OnKeys(work), PlannedReply::Result)
             }
             _ => {
-                let key = command.only_key(&args).cloned();
-                let batch = self.batch(command, args);
-                let work = match key {
-                    Some(key) => CommandWork::OnKey(key, batch),
-                    None => self.on_several_keys(batch),
+                let command = NodeCommand {
+                    sent: (command, args),
+                    database: self.database,
+                    caller: self.caller().cloned(),
+                    version: self.version,
                 };
-                (work, PlannedReply::Result)
+                (CommandWork::Alone(command), PlannedReply::Result)
             }
         };
         self.has_opted = self.has_opted && (self.transaction.is_some() || command.name == "client");
@@ -234,7 +229,6 @@ impl RespSession {
             let most_bytes = self.server.command_bytes;
             transaction.check(command, args, self.database, self.caller(), most_bytes)?;
             self.check_beside_watch(command)?;
-            self.check_stream(command, args)?;
         }
         Ok(command)
     }
@@ -266,38 +260,6 @@ impl RespSession {
     /// Counts the answer to a command that has not run.
     pub(super) fn count(&self, args: &[Bytes], reply: &RespReply) {
         (self.server).note_answer((None, args), reply, (self.caller(), &self.client));
-    }
-
-    /// The work of one command. A script that keeps to its keys holds up no command on other keys.
-    fn on_several_keys(&self, mut batch: CommandBatch) -> CommandWork {
-        let keys = || (batch.commands.iter()).flat_map(|(command, args)| command.keys_of(args));
-        let Some(first) = keys()
-            .next()
-            .filter(|_| batch.kinds == OrderKinds::SCRIPT)
-            .cloned()
-        else {
-            return self.alone(vec![batch]);
-        };
-        batch.kinds = keys().fold(batch.kinds, |all, key| all.on_one_of_several(key));
-        CommandWork::OnKey(first, batch)
-    }
-
-    /// The work of a command or a transaction on several keys.
-    fn alone(&self, mut batches: Vec<CommandBatch>) -> CommandWork {
-        let pool = self.server.connections.traffic().replies.clone();
-        let collection = Rc::new(ReplyCollection::new(pool));
-        for batch in &mut batches {
-            batch.collection = Some(collection.clone());
-        }
-        CommandWork::Alone(batches)
-    }
-
-    fn batch(&self, command: &'static RespCommand, args: Vec<Bytes>) -> CommandBatch {
-        let sender = (self.caller().cloned(), self.client.clone());
-        let command = (command, self.server.order_of(command, &args));
-        let mut batch = CommandBatch::new((self.database, self.version), sender, command, args);
-        batch.tracked = self.tracked();
-        batch
     }
 }
 

@@ -299,7 +299,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
 
     fn note_departure(&mut self) {
         self.pipeline.is_deserted = true;
-        self.session.client.leave();
     }
 
     fn accept(&mut self, arguments: Vec<Bytes>) {

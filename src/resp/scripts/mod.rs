@@ -1,4 +1,3 @@
 //! `EVAL` on the ring: decides where a script runs.
 
 mod eval;
-mod thread;

@@ -102,7 +102,9 @@ impl ClientSource for RespServer {
     }
 
     fn waiting(&self) -> Vec<(Bytes, u64)> {
-        self.lines.waiting()
+        let clients = Vec::from_iter(self.clients.lock().values().cloned());
+        let awaited = clients.iter().flat_map(|it| it.state().awaited.clone());
+        awaited.map(|record| (record, 1)).collect()
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -28,15 +29,17 @@ use crate::limits::REDIS_REPLY_BYTES;
 use crate::resp::client::{WatchedKeys, only_watched};
 use crate::resp::collection::ReplyCollection;
 use crate::resp::database::{Database, PATIENCE};
-use crate::resp::transaction::ORDINARY_KEY;
 use crate::security::tokens::Grant;
 
 pub(in crate::resp) const UPGRADING: RespReply = fixed(
     "LOADING this request waits until the upgrade has moved its keys to the shard, and nothing was applied; see `quorate strong list`",
 );
 
+/// Why a script or a `WATCH` is refused.
+pub(in crate::resp) const ORDINARY_KEY: &str = "it uses an ordinary key without declaring it, or beside other keys or a command without a key; `quorate strong list` shows the exceptions";
+
 impl RoutedCommand {
-    fn records(&self) -> impl Iterator<Item = Bytes> {
+    pub(super) fn records(&self) -> impl Iterator<Item = Bytes> {
         let keys = self.row.all_keys_of(&self.sent.words);
         keys.map(|key| record_of(self.sent.database, key))
     }
@@ -126,22 +129,21 @@ impl Database {
             drop(view);
             return self.run_on_shard(works, strong).await;
         }
-        let together = works.drain(..self.count_unrelated(works, &view));
+        let together = works.drain(..Self::count_unrelated(works, &view));
         let results =
             Box::pin(try_join_all(together.map(|it| self.clone().run_to_end(it)))).await?;
         Ok(results.into_iter().flatten().collect())
     }
 
     /// How many of the first works may run at once. They are commands of one kind on different ordinary keys.
-    fn count_unrelated(&self, works: &VecDeque<ShardWork>, view: &View) -> usize {
+    fn count_unrelated(works: &VecDeque<ShardWork>, view: &View) -> usize {
         let (mut keys, mut first) = (Vec::new(), None);
         for work in works.iter().take(REDIS_KEYS_AT_ONCE) {
             let (None, [command]) = (&work.watched, &work.commands[..]) else {
                 break;
             };
             let key = command.only_key().filter(|it| !keys.contains(it));
-            let is_alike = *first.get_or_insert(command.kind()) == command.kind()
-                && !self.server.has_strict_order;
+            let is_alike = *first.get_or_insert(command.kind()) == command.kind();
             if key.is_none() || !is_alike || work.engine(view) != Some(KeyEngineKind::Ring) {
                 break;
             }
@@ -202,7 +204,21 @@ impl Database {
             }
         };
         // The upgrade is about to make its keys strong.
-        Ok((!table.upgrade.is_running()).then(|| vec![not_atomic(refusal, ORDINARY_KEY)]))
+        if table.upgrade.is_running() {
+            return Ok(None);
+        }
+        let refusal = not_atomic(refusal, ORDINARY_KEY);
+        let sender = (work.caller.as_ref(), &*self.client);
+        match (&work.watched, work.commands.first()) {
+            (None, Some(it)) => {
+                self.server
+                    .note_answer((Some(it.row), &it.sent.words), &refusal, sender);
+            }
+            _ => self
+                .server
+                .note_answer((None, &[Bytes::from("exec")]), &refusal, sender),
+        }
+        Ok(Some(vec![refusal]))
     }
 
     /// A request on one key goes to the ring alone, so that all of it runs in one engine.
@@ -224,7 +240,6 @@ impl Database {
             },
             caller: work.caller.clone(),
             collection: is_several.then(|| Rc::new(ReplyCollection::new(pool()))),
-            tracked: None,
             ..self.clone()
         }
     }
@@ -244,10 +259,7 @@ impl Database {
             monotonic(),
         );
         let needs_verdict = work.watched.is_some() && condition.is_none();
-        let mut replies = match condition {
-            None => self.execute(&commands).await,
-            condition => Box::pin(self.execute_in_stages(&commands, &[], condition)).await,
-        };
+        let mut replies = self.execute(&commands, condition).await;
         if self.shard.is_none() && replies.contains(&MOVED) {
             return None;
         }
@@ -270,6 +282,7 @@ impl Database {
     }
 
     async fn run_key_by_key(&self, transaction: &ShardWork) -> Parsed<Vec<RespReply>> {
+        self.server.counts.multis_apart.fetch_add(1, Relaxed);
         let mut results = vec![RespReply::OK];
         let mut bytes = 0;
         for command in &transaction.commands {
@@ -301,7 +314,6 @@ impl Database {
                 Some(KeyEngineKind::Ring) => {
                     let on_ring = Self {
                         shard: None,
-                        tracked: None,
                         ..self.clone()
                     };
                     Box::pin(on_ring.run(key, rest)).await

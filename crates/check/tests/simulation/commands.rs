@@ -74,6 +74,6 @@ impl Simulation {
             changes::note(&edit, operation);
             commands.extend(edit.steps.into_iter().map(|step| command(of, step)));
         }
-        Some(write_of(KEYS[key].clone(), &commands, None))
+        Some(write_of(KEYS[key].clone(), &commands))
     }
 }

@@ -1,10 +1,9 @@
 //! What a coordinator's node knows.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::dynamo::coordinator::Knowledge;
-use quorate_core::dynamo::handover::WriteGate;
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::replica_state::View;
@@ -25,11 +24,6 @@ pub(super) struct NodeKnowledge {
 impl Knowledge for NodeKnowledge {
     fn view(&self) -> Arc<View> {
         self.view.clone()
-    }
-
-    fn gate(&self) -> &WriteGate {
-        static ALWAYS_OPEN: LazyLock<WriteGate> = LazyLock::new(WriteGate::default);
-        &ALWAYS_OPEN
     }
 
     fn elapsed(&self) -> Duration {

@@ -305,8 +305,6 @@ impl Simulation {
                 self.catch_up(way, Box::new(|_, _| {}));
             }
             WriteCommand::Hint(missed) => self.leave_hint(origin, missed),
-            WriteCommand::PassedOver(_) => {}
-            WriteCommand::Reroute(_) => unreachable!("no key of this simulation is strong"),
         }
     }
 

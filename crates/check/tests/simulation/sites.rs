@@ -296,6 +296,7 @@ impl SiteWorld {
         }
         let invitation = Invitation {
             answering: std::collections::BTreeSet::new(),
+            opening: [].into(),
             from: name,
             stage,
             list,

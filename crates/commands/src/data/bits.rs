@@ -12,18 +12,17 @@ use crate::engine::KeyAccess;
 use crate::executor::string;
 use crate::executor::text::whole_number;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Little, Value};
 use crate::row::{ATOMIC, RespCommand, on_key, on_keys};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("getbit", 3, Grant::Read, Value, bit),
-    on_key("setbit", 4, Grant::Write, Little, bit),
-    on_key("bitcount", -2, Grant::Read, Value, bitcount),
-    on_key("bitpos", -3, Grant::Read, Value, bitpos),
-    on_key("bitfield", -2, Grant::Write, Little, bitfield),
-    on_key("bitfield_ro", -2, Grant::Read, Value, bitfield),
+    on_key("getbit", 3, Grant::Read, bit),
+    on_key("setbit", 4, Grant::Write, bit),
+    on_key("bitcount", -2, Grant::Read, bitcount),
+    on_key("bitpos", -3, Grant::Read, bitpos),
+    on_key("bitfield", -2, Grant::Write, bitfield),
+    on_key("bitfield_ro", -2, Grant::Read, bitfield),
     on_keys!("bitop", -4, Some(Grant::Write), (2, -1, 1), ATOMIC, bitop),
 ];
 

@@ -11,18 +11,17 @@ use crate::dynamo::command::{
 };
 use crate::executor::text::whole_number;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little};
 use crate::row::{ALWAYS, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("xack", -4, Write, Little, acknowledge).removing(ALWAYS),
-    on_key("xpending", -3, Read, Entries, pending),
-    on_key("xclaim", -6, Write, Entries, claim),
-    on_key("xautoclaim", -6, Write, Entries, auto_claim),
-    on_key("xgroup", -2, Write, Little, manage).after_subcommand(),
-    on_key("xinfo", -2, Read, Entries, describe).after_subcommand(),
+    on_key("xack", -4, Write, acknowledge).removing(ALWAYS),
+    on_key("xpending", -3, Read, pending),
+    on_key("xclaim", -6, Write, claim),
+    on_key("xautoclaim", -6, Write, auto_claim),
+    on_key("xgroup", -2, Write, manage).after_subcommand(),
+    on_key("xinfo", -2, Read, describe).after_subcommand(),
 ];
 
 /// The longest name of a group or a consumer.

@@ -13,31 +13,30 @@ use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent, Re
 use crate::dynamo::record::{Edit, SlotEdit, ValueType};
 use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little, Sample, Value};
 use crate::row::{ALWAYS, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("hget", 3, Read, Value, get),
-    on_key("hmget", -3, Read, Value, get),
-    on_key("hexists", 3, Read, Value, get),
-    on_key("hstrlen", 3, Read, Value, get),
-    on_key("hlen", 2, Read, Value, get),
-    on_key("hkeys", 2, Read, Entries, get),
-    on_key("hvals", 2, Read, Entries, get),
-    on_key("hgetall", 2, Read, Entries, get),
-    on_key("hset", -4, Write, Little, set),
-    on_key("hmset", -4, Write, Little, set),
-    on_key("hsetnx", 4, Write, Little, set),
-    on_key("hdel", -3, Write, Little, each_name).removing(ALWAYS),
-    on_key("sadd", -3, Write, Little, each_name),
-    on_key("srem", -3, Write, Little, each_name).removing(ALWAYS),
-    on_key("hincrby", 4, Write, Little, hincrby),
-    on_key("hincrbyfloat", 4, Write, Little, hincrbyfloat),
-    on_key("hscan", -3, Read, Sample, hscan),
-    on_key("hrandfield", -2, Read, Sample, hrandfield),
-    on_key("zrem", -3, Write, Little, each_name).removing(ALWAYS),
+    on_key("hget", 3, Read, get),
+    on_key("hmget", -3, Read, get),
+    on_key("hexists", 3, Read, get),
+    on_key("hstrlen", 3, Read, get),
+    on_key("hlen", 2, Read, get),
+    on_key("hkeys", 2, Read, get),
+    on_key("hvals", 2, Read, get),
+    on_key("hgetall", 2, Read, get),
+    on_key("hset", -4, Write, set),
+    on_key("hmset", -4, Write, set),
+    on_key("hsetnx", 4, Write, set),
+    on_key("hdel", -3, Write, each_name).removing(ALWAYS),
+    on_key("sadd", -3, Write, each_name),
+    on_key("srem", -3, Write, each_name).removing(ALWAYS),
+    on_key("hincrby", 4, Write, hincrby),
+    on_key("hincrbyfloat", 4, Write, hincrbyfloat),
+    on_key("hscan", -3, Read, hscan),
+    on_key("hrandfield", -2, Read, hrandfield),
+    on_key("zrem", -3, Write, each_name).removing(ALWAYS),
 ];
 
 /// Names and JSON in stored form, sorted.

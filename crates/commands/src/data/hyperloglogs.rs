@@ -9,15 +9,14 @@ use crate::dynamo::command::{KeyCommand, RegisterChange};
 use crate::engine::KeyAccess;
 use crate::executor::{HyperLogLog, RegisterUnion};
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Little, Value};
 use crate::row::{ALL, ATOMIC, ON_DATA, RespCommand, on_key, on_keys};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("pfadd", -2, Grant::Write, Little, on_one_key),
-    on_keys!("pfcount", -2, Some(Grant::Read), ALL, ON_DATA, pfcount).with_one_key(Value, on_one_key),
-    on_keys!("pfmerge", -2, Some(Grant::Write), ALL, ATOMIC, pfmerge).with_one_key(Little, on_one_key),
+    on_key("pfadd", -2, Grant::Write, on_one_key),
+    on_keys!("pfcount", -2, Some(Grant::Read), ALL, ON_DATA, pfcount).with_one_key(on_one_key),
+    on_keys!("pfmerge", -2, Some(Grant::Write), ALL, ATOMIC, pfmerge).with_one_key(on_one_key),
 ];
 
 #[expect(

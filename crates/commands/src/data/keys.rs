@@ -10,24 +10,23 @@ use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, KeyContent}
 use crate::dynamo::record::{EntrySample, ValueType};
 use crate::executor::text::{string_of, whole_number};
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Little, Value};
 use crate::row::{RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("expire", -3, Write, Little, expire).removing(ends_at_once),
-    on_key("pexpire", -3, Write, Little, expire).removing(ends_at_once),
-    on_key("expireat", -3, Write, Little, expire).removing(|args| is_past(args, 2, 1000)),
-    on_key("pexpireat", -3, Write, Little, expire).removing(|args| is_past(args, 2, 1)),
-    on_key("persist", 2, Write, Little, expire),
-    on_key("ttl", 2, Read, Value, ttl),
-    on_key("pttl", 2, Read, Value, ttl),
-    on_key("expiretime", 2, Read, Value, ttl),
-    on_key("pexpiretime", 2, Read, Value, ttl),
-    on_key("type", 2, Read, Value, type_of),
-    on_key("memory", -2, Read, Value, memory_usage).after_subcommand(),
-    on_key("object", -2, Read, Value, object_encoding).after_subcommand(),
+    on_key("expire", -3, Write, expire).removing(ends_at_once),
+    on_key("pexpire", -3, Write, expire).removing(ends_at_once),
+    on_key("expireat", -3, Write, expire).removing(|args| is_past(args, 2, 1000)),
+    on_key("pexpireat", -3, Write, expire).removing(|args| is_past(args, 2, 1)),
+    on_key("persist", 2, Write, expire),
+    on_key("ttl", 2, Read, ttl),
+    on_key("pttl", 2, Read, ttl),
+    on_key("expiretime", 2, Read, ttl),
+    on_key("pexpiretime", 2, Read, ttl),
+    on_key("type", 2, Read, type_of),
+    on_key("memory", -2, Read, memory_usage).after_subcommand(),
+    on_key("object", -2, Read, object_encoding).after_subcommand(),
 ];
 
 const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];

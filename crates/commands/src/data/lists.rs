@@ -10,26 +10,25 @@ use crate::dynamo::command::{CommandError, KeyCommand, ListCommand};
 use crate::dynamo::record::list::ListEnd;
 use crate::executor::text::whole_number;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little, Value, ValueIf};
 use crate::row::{ALWAYS, CommandRun, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("lpush", -3, Write, Little, push).pushing(),
-    on_key("rpush", -3, Write, Little, push).pushing(),
-    on_key("lpushx", -3, Write, Little, push).pushing(),
-    on_key("rpushx", -3, Write, Little, push).pushing(),
-    on_key("linsert", 5, Write, Little, insert).pushing(),
-    on_key("lpop", -2, Write, Value, pop::<false>).removing(ALWAYS).alone(CommandRun::Key(pop::<true>)),
-    on_key("rpop", -2, Write, Value, pop::<false>).removing(ALWAYS).alone(CommandRun::Key(pop::<true>)),
-    on_key("lrem", 4, Write, Little, by_numbers).removing(ALWAYS),
-    on_key("ltrim", 4, Write, Little, by_numbers).removing(ALWAYS),
-    on_key("llen", 2, Read, Little, by_numbers),
-    on_key("lrange", 4, Read, Entries, by_numbers),
-    on_key("lindex", 3, Read, Value, at_index),
-    on_key("lset", 4, Write, Little, at_index),
-    on_key("lpos", -3, Read, ValueIf(|args| args.len() > 3), find),
+    on_key("lpush", -3, Write, push).pushing(),
+    on_key("rpush", -3, Write, push).pushing(),
+    on_key("lpushx", -3, Write, push).pushing(),
+    on_key("rpushx", -3, Write, push).pushing(),
+    on_key("linsert", 5, Write, insert).pushing(),
+    on_key("lpop", -2, Write, pop::<false>).removing(ALWAYS).alone(CommandRun::Key(pop::<true>)),
+    on_key("rpop", -2, Write, pop::<false>).removing(ALWAYS).alone(CommandRun::Key(pop::<true>)),
+    on_key("lrem", 4, Write, by_numbers).removing(ALWAYS),
+    on_key("ltrim", 4, Write, by_numbers).removing(ALWAYS),
+    on_key("llen", 2, Read, by_numbers),
+    on_key("lrange", 4, Read, by_numbers),
+    on_key("lindex", 3, Read, at_index),
+    on_key("lset", 4, Write, at_index),
+    on_key("lpos", -3, Read, find),
 ];
 
 /// The end that the first letter of a command names.

@@ -12,27 +12,26 @@ use crate::dynamo::record::{RankQuery, RankSpan, Ranked, Score};
 use crate::engine::KeyAccess;
 use crate::executor::text::decimal;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little, Value};
 use crate::row::{ALWAYS, ATOMIC, RespCommand, on_key, on_keys};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("zcount", 4, Read, Value, count_span),
-    on_key("zlexcount", 4, Read, Value, count_span),
-    on_key("zrank", 3, Read, Value, rank),
-    on_key("zrevrank", 3, Read, Value, rank),
-    on_key("zrange", -4, Read, Entries, range),
-    on_key("zrevrange", -4, Read, Entries, range),
-    on_key("zrangebyscore", -4, Read, Entries, range),
-    on_key("zrevrangebyscore", -4, Read, Entries, range),
-    on_key("zrangebylex", -4, Read, Entries, range),
-    on_key("zrevrangebylex", -4, Read, Entries, range),
-    on_key("zremrangebyrank", 4, Write, Little, remove).removing(ALWAYS),
-    on_key("zremrangebyscore", 4, Write, Little, remove).removing(ALWAYS),
-    on_key("zremrangebylex", 4, Write, Little, remove).removing(ALWAYS),
-    on_key("zpopmin", -2, Write, Entries, pop).removing(ALWAYS),
-    on_key("zpopmax", -2, Write, Entries, pop).removing(ALWAYS),
+    on_key("zcount", 4, Read, count_span),
+    on_key("zlexcount", 4, Read, count_span),
+    on_key("zrank", 3, Read, rank),
+    on_key("zrevrank", 3, Read, rank),
+    on_key("zrange", -4, Read, range),
+    on_key("zrevrange", -4, Read, range),
+    on_key("zrangebyscore", -4, Read, range),
+    on_key("zrevrangebyscore", -4, Read, range),
+    on_key("zrangebylex", -4, Read, range),
+    on_key("zrevrangebylex", -4, Read, range),
+    on_key("zremrangebyrank", 4, Write, remove).removing(ALWAYS),
+    on_key("zremrangebyscore", 4, Write, remove).removing(ALWAYS),
+    on_key("zremrangebylex", 4, Write, remove).removing(ALWAYS),
+    on_key("zpopmin", -2, Write, pop).removing(ALWAYS),
+    on_key("zpopmax", -2, Write, pop).removing(ALWAYS),
     on_keys!("zrangestore", -5, Some(Write), (1, 2, 1), ATOMIC, store),
 ];
 

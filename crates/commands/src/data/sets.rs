@@ -11,19 +11,18 @@ use crate::arguments::{
 use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent};
 use crate::executor::text::{name_of, whole_number};
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Sample, Value};
 use crate::row::{ALWAYS, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("sismember", 3, Read, Value, get),
-    on_key("smismember", -3, Read, Value, get),
-    on_key("scard", 2, Read, Value, get),
-    on_key("smembers", 2, Read, Entries, get),
-    on_key("sscan", -3, Read, Sample, sscan),
-    on_key("srandmember", -2, Read, Sample, srandmember),
-    on_key("spop", -2, Write, Entries, spop).removing(ALWAYS),
+    on_key("sismember", 3, Read, get),
+    on_key("smismember", -3, Read, get),
+    on_key("scard", 2, Read, get),
+    on_key("smembers", 2, Read, get),
+    on_key("sscan", -3, Read, sscan),
+    on_key("srandmember", -2, Read, srandmember),
+    on_key("spop", -2, Write, spop).removing(ALWAYS),
 ];
 
 /// The members of what a key holds.

@@ -18,22 +18,21 @@ use crate::executor::text::whole_number;
 use crate::failures::in_part;
 use crate::limits::REDIS_KEYS_AT_ONCE;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little, Value};
 use crate::row::{ALL, ALWAYS, ATOMIC, NO_PLACES, ON_DATA, PAIRS, RespCommand, on_keys};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_keys!("mget", -2, Some(Grant::Read), ALL, ON_DATA, mget).with_one_key(Value, on_one_key),
-    on_keys!("exists", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(Value, on_one_key),
-    on_keys!("touch", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(Value, on_one_key),
-    on_keys!("mset", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(Little, on_one_key),
-    on_keys!("del", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
-    on_keys!("unlink", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
-    on_keys!("msetnx", -3, Some(Grant::Write), PAIRS, ATOMIC, mset).with_one_key(Little, on_one_key),
-    on_keys!("sinter", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
-    on_keys!("sunion", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
-    on_keys!("sdiff", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
+    on_keys!("mget", -2, Some(Grant::Read), ALL, ON_DATA, mget).with_one_key(on_one_key),
+    on_keys!("exists", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(on_one_key),
+    on_keys!("touch", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(on_one_key),
+    on_keys!("mset", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(on_one_key),
+    on_keys!("del", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(on_one_key).removing(ALWAYS),
+    on_keys!("unlink", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(on_one_key).removing(ALWAYS),
+    on_keys!("msetnx", -3, Some(Grant::Write), PAIRS, ATOMIC, mset).with_one_key(on_one_key),
+    on_keys!("sinter", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(on_one_key),
+    on_keys!("sunion", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(on_one_key),
+    on_keys!("sdiff", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(on_one_key),
     on_keys!("sintercard", -3, Some(Grant::Read), NO_PLACES, ON_DATA, sintercard).counting_keys(),
 ];
 

@@ -21,19 +21,18 @@ use crate::encoder::digits;
 use crate::engine::KeyAccess;
 use crate::executor::text::{decimal, name_of, stored_name};
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Little, Sample, Value};
 use crate::row::{ATOMIC, NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("zadd", -4, Write, Little, add),
-    on_key("zincrby", 4, Write, Little, add),
-    on_key("zscore", 3, Read, Value, get),
-    on_key("zmscore", -3, Read, Value, get),
-    on_key("zcard", 2, Read, Value, get),
-    on_key("zscan", -3, Read, Sample, zscan),
-    on_key("zrandmember", -2, Read, Sample, zrandmember),
+    on_key("zadd", -4, Write, add),
+    on_key("zincrby", 4, Write, add),
+    on_key("zscore", 3, Read, get),
+    on_key("zmscore", -3, Read, get),
+    on_key("zcard", 2, Read, get),
+    on_key("zscan", -3, Read, zscan),
+    on_key("zrandmember", -2, Read, zrandmember),
     on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine).counting_keys(),
     on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine).counting_keys(),
     on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard).counting_keys(),

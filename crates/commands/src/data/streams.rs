@@ -8,19 +8,18 @@ use crate::arguments::{
 use crate::dynamo::command::{IdRange, KeptEntries, NewId, StreamCommand, StreamTrim};
 use crate::dynamo::record::stream::StreamId;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Entries, Little};
 use crate::row::{ALWAYS, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("xadd", -5, Write, Little, add).pushing(),
-    on_key("xtrim", -4, Write, Little, trim).removing(ALWAYS),
-    on_key("xdel", -3, Write, Little, delete).removing(ALWAYS),
-    on_key("xsetid", -3, Write, Little, set_id),
-    on_key("xlen", 2, Read, Little, |_| Ok(Translated::plain(StreamCommand::Length))),
-    on_key("xrange", -4, Read, Entries, range),
-    on_key("xrevrange", -4, Read, Entries, range),
+    on_key("xadd", -5, Write, add).pushing(),
+    on_key("xtrim", -4, Write, trim).removing(ALWAYS),
+    on_key("xdel", -3, Write, delete).removing(ALWAYS),
+    on_key("xsetid", -3, Write, set_id),
+    on_key("xlen", 2, Read, |_| Ok(Translated::plain(StreamCommand::Length))),
+    on_key("xrange", -4, Read, range),
+    on_key("xrevrange", -4, Read, range),
 ];
 
 const BAD_ID: RespReply = fixed("ERR Invalid stream ID specified as stream command argument");

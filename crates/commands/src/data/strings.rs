@@ -10,30 +10,29 @@ use crate::dynamo::command::{CommandError, ExpiryCondition, KeyCommand, NewExpir
 use crate::executor::string;
 use crate::executor::text::decimal;
 use crate::reply::RespReply;
-use crate::row::ReplySizeClass::{Little, Value, ValueIf};
 use crate::row::{ALWAYS, RespCommand, on_key};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]
 pub(crate) const ROWS: &[RespCommand] = &[
-    on_key("get", 2, Read, Value, get),
-    on_key("strlen", 2, Read, Value, get),
-    on_key("getdel", 2, Write, Value, get).removing(ALWAYS),
-    on_key("set", -3, Write, ValueIf(has_get_option), set).removing(|args| has_past_option(args, 3)),
-    on_key("setex", 4, Write, Little, set),
-    on_key("psetex", 4, Write, Little, set),
-    on_key("setnx", 3, Write, Little, set),
-    on_key("getset", 3, Write, Value, set),
-    on_key("getex", -2, Write, Value, getex).removing(|args| has_past_option(args, 2)),
-    on_key("getrange", 4, Read, Value, getrange),
-    on_key("substr", 4, Read, Value, getrange),
-    on_key("append", 3, Write, Little, splice),
-    on_key("setrange", 4, Write, Little, splice),
-    on_key("incr", 2, Write, Little, add),
-    on_key("decr", 2, Write, Little, add),
-    on_key("incrby", 3, Write, Little, add),
-    on_key("decrby", 3, Write, Little, add),
-    on_key("incrbyfloat", 3, Write, Little, incrbyfloat),
+    on_key("get", 2, Read, get),
+    on_key("strlen", 2, Read, get),
+    on_key("getdel", 2, Write, get).removing(ALWAYS),
+    on_key("set", -3, Write, set).removing(|args| has_past_option(args, 3)),
+    on_key("setex", 4, Write, set),
+    on_key("psetex", 4, Write, set),
+    on_key("setnx", 3, Write, set),
+    on_key("getset", 3, Write, set),
+    on_key("getex", -2, Write, getex).removing(|args| has_past_option(args, 2)),
+    on_key("getrange", 4, Read, getrange),
+    on_key("substr", 4, Read, getrange),
+    on_key("append", 3, Write, splice),
+    on_key("setrange", 4, Write, splice),
+    on_key("incr", 2, Write, add),
+    on_key("decr", 2, Write, add),
+    on_key("incrby", 3, Write, add),
+    on_key("decrby", 3, Write, add),
+    on_key("incrbyfloat", 3, Write, incrbyfloat),
 ];
 
 /// The options of `SET` and `GETEX`.
@@ -85,10 +84,6 @@ impl<'a> SetOptions<'a> {
             }
         })
     }
-}
-
-fn has_get_option(args: &[Bytes]) -> bool {
-    args.iter().skip(3).any(|option| is(option, "get"))
 }
 
 /// Whether an option from this place on names a moment that has passed.

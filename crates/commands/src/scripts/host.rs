@@ -7,13 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::keys::{ignores_deletes, is_delete};
 use crate::arguments::{KeyArguments, Parsed, fixed, seeds_of};
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned};
-use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::encoder::RespVersion;
 use crate::executor::CommandHost;
-use crate::limits::{DELETED_KEYS, SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
+use crate::limits::{SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
 use crate::lua::{CommandSender, LuaMachine, Ran, sha1_hex, with_kept};
 use crate::missing::missing_in_script;
 use crate::reply::RespReply;
@@ -23,12 +21,6 @@ use crate::table::{find, named};
 
 /// Begins the error that `library.lua` raises.
 const MISSING_LIBRARY: &[u8] = b"-UNSUPPORTED Script attempted to access";
-
-/// How many deletes of a script that is not atomic are sent together.
-const DELETES_AT_ONCE: usize = 1000;
-
-/// Each delete of an atomic script adds this to its time, since handing a command to the worker counts as computing.
-const DELETE_TIME: Duration = Duration::from_micros(50);
 
 /// The moment at which a script runs.
 #[derive(Debug, Clone, Copy, Default)]
@@ -123,76 +115,6 @@ pub fn run_at_length(
         (left, SCRIPT_ALLOWANCE.1),
         &mut |args| on_key(call, (start, seeds), &args, host),
     )
-}
-
-/// Runs the script of a transaction under the tight time and memory limits that apply to scripts in the
-/// store. `send` runs each command, and checks its grants. `micros` is the answer to `TIME`.
-pub fn run_briefly(call: &LuaCall, micros: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
-    let (mut left, memory) = STORE_SCRIPT_ALLOWANCE;
-    let send = &mut |args| on_any_key(call, micros, args, send);
-    with_kept(|machine| all_or_nothing(machine, call, (&mut left, memory), send))
-}
-
-/// The same with all that a script may have.
-pub fn run_locked(call: &LuaCall, micros: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
-    let (mut left, memory) = SCRIPT_ALLOWANCE;
-    let (mut machine, mut deletes) = (LuaMachine::new()?, 0..DELETED_KEYS);
-    let extend = machine.time_extender();
-    let send = &mut |args: Vec<Bytes>| {
-        if args.first().is_some_and(|name| is_delete(name)) && deletes.next().is_some() {
-            extend(DELETE_TIME);
-        }
-        on_any_key(call, micros, args, send)
-    };
-    all_or_nothing(&mut machine, call, (&mut left, memory), send)
-}
-
-/// The same for a script that is not atomic. Deletes whose replies it ignores go out together, before its next
-/// other command. If they fail, that is its reply.
-pub fn run_apart(call: &LuaCall, micros: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
-    let ((mut left, memory), gathers) = (SCRIPT_ALLOWANCE, ignores_deletes(&call.source));
-    let (mut keys, mut failure) = (Vec::new(), None);
-    let mut delete = |keys: &mut Vec<Bytes>, send: &mut CommandSender<'_>| {
-        if !keys.is_empty() {
-            let reply = send(
-                [Bytes::from("del")]
-                    .into_iter()
-                    .chain(keys.drain(..))
-                    .collect(),
-            )?;
-            failure = Some(reply).filter(RespReply::is_error);
-        }
-        failure
-            .is_none()
-            .then_some(())
-            .ok_or(CommandError::OtherKeys)
-    };
-    let send_later = &mut |args: Vec<Bytes>| match &args[..] {
-        [name, key]
-            if gathers
-                && is_delete(name)
-                && keys.len() < DELETES_AT_ONCE
-                && key.len() <= MAX_KEY_BYTES =>
-        {
-            keys.push(key.clone());
-            Ok(RespReply::Null)
-        }
-        _ => delete(&mut keys, send).and_then(|()| send(args)),
-    };
-    let reply = LuaMachine::new()?.run(call, (&mut left, memory), &mut |args| {
-        on_any_key(call, micros, args, send_later)
-    });
-    let reply = delete(&mut keys, send).and(reply);
-    failure.map_or(reply, |error| Ok(RespVersion::Two.encoded(error)))
-}
-
-fn on_any_key(
-    call: &LuaCall,
-    micros: u64,
-    args: Vec<Bytes>,
-    send: &mut CommandSender<'_>,
-) -> Ran<RespReply> {
-    admit(call, micros, &args).map_or_else(Ok, |_| send(args))
 }
 
 /// The command that needs the store. All others have their reply at once.

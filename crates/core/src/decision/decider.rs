@@ -2,10 +2,7 @@
 //! write removes all others, and only then the whole.
 
 mod bounds;
-mod holder;
-mod intents;
 mod new_state;
-mod transaction;
 
 use std::time::Duration;
 
@@ -114,29 +111,9 @@ impl Decider<'_> {
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
     ) -> Result<DecideReply, Fault> {
-        if let Some(call) = &write.terms.strong {
-            self.limit_rows(editor, write);
-            let reply = self.decide_as_holder(editor, write, call);
-            if let Some(split) = editor.record.split_mut() {
-                split.limit_rows(None);
-            }
-            return reply;
-        }
         let bounds = self.admit(editor.key, editor.record, write)?;
         editor.leave_pages()?;
-        self.carry_out(editor, write, bounds)
-    }
-
-    fn carry_out(
-        &mut self,
-        editor: &mut RecordEditor<'_>,
-        write: &DecideRequest,
-        bounds: TimeAndLimits,
-    ) -> Result<DecideReply, Fault> {
-        match write.lock_step() {
-            None => self.apply(editor, write, bounds),
-            Some(step) => self.serve_transaction(editor, (write, step), bounds),
-        }
+        self.apply(editor, write, bounds)
     }
 
     fn apply(
@@ -175,7 +152,7 @@ impl Decider<'_> {
         Ok(match outcome {
             Ok(new) => DecideReply::Applied(AppliedWrite {
                 wraps,
-                ..new.replace(editor, write, bounds)
+                ..new.replace(editor, bounds)
             }),
             Err(refusal) => refusal.into(),
         })
@@ -186,7 +163,6 @@ impl Decider<'_> {
         if let Ok(bounds) = self.admit(editor.key, editor.record, write)
             && editor.record.split().is_some()
         {
-            self.limit_rows(editor, write);
             drop(self.run(editor, write, bounds, RunPurpose::Rehearsal));
         }
     }
@@ -200,11 +176,9 @@ impl Decider<'_> {
     ) -> Result<TimeAndLimits, Fault> {
         record.check_undamaged()?;
         let (bounds, view) = (self.bounds(key, record, write)?, self.view);
-        // Only the holder writes a strong key, and it compares by itself.
-        match (view.is_strong(key), &write.terms.strong) {
-            (true, Some(_)) => return Ok(bounds),
-            (false, None) => {}
-            (true, None) | (false, Some(_)) => return Err(Fault::Fenced),
+        // A former strong key waits for its move.
+        if view.is_strong(key) {
+            return Err(Fault::NotReady);
         }
         let may_vouch =
             || (view.admit_read(key.hash().partition(), view.epoch(), OwnerSet::Current)).is_ok();
@@ -272,9 +246,7 @@ impl Decider<'_> {
                 .split()
                 .is_some_and(|split| split.complete_if_emptied(&mut new.state))
         {
-            return Ok(Some(DecideReply::Applied(
-                new.replace(editor, write, bounds),
-            )));
+            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
         }
         self.requests.undo(checkpoint);
         Ok(None)
@@ -300,9 +272,7 @@ impl Decider<'_> {
             return Ok(None);
         };
         let Some(changed) = &new.state.entries.excerpt else {
-            return Ok(Some(DecideReply::Applied(
-                new.replace(editor, write, bounds),
-            )));
+            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
         };
         let before = editor.excerpt(&*changed.names)?.ok_or(Fault::Damaged)?;
         Ok(Some(DecideReply::Applied(
@@ -326,8 +296,7 @@ impl Decider<'_> {
             key: key.hash(),
             bounds,
             now: self.age,
-            // A strong key recognises a lost reply by its receipt.
-            is_remote: self.is_remote && write.terms.strong.is_none(),
+            is_remote: self.is_remote,
             lost_since: self.lost_since,
         };
         let (record, next) = ((state, self.usable(own_writer)), self.next_writer);
@@ -346,7 +315,6 @@ impl Decider<'_> {
             state: decided.state,
             own_writer: decided.own_writer,
             answer: decided.answer,
-            effects: None,
         })
     }
 
@@ -389,7 +357,7 @@ impl Decider<'_> {
         let mut around = ExecutorHooks {
             interpreter: Some(&mut |call, now, host| interpreter(call, now, host)),
             first_version: Some(&|version| requests.first_version(key.hash(), version)),
-            effects: (purpose == RunPurpose::Trial).then(Vec::new),
+            effects: None,
             restated: None,
         };
         let returned = match split {
@@ -399,8 +367,7 @@ impl Decider<'_> {
             }
             None => Some(executor.run_in(commands, &mut around)),
         };
-        let effects = around.effects;
-        if let Some(versions) = around.restated.filter(|_| effects.is_none()) {
+        if let Some(versions) = around.restated {
             self.requests.note_restated(key.hash(), versions);
         }
         Ok(returned.map(|returned| NewState {
@@ -408,7 +375,6 @@ impl Decider<'_> {
             own_writer: executor.own_writer,
             answer: Clock::default(),
             returned,
-            effects,
             claim: None,
         }))
     }

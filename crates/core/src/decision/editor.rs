@@ -8,12 +8,11 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{RankQuery, Ranked, Score, precedence};
+use crate::dynamo::record::{RankQuery, Ranked, precedence};
 use crate::dynamo::record::{Ranking, State, decided_names, merge, supersedes, sync};
 use crate::dynamo::update::DecideRequest;
 use crate::dynamo::version::WriterId;
-use crate::executor::text::name_of;
-use crate::executor::{RecordRows, score_of};
+use crate::executor::RecordRows;
 use crate::wire::split::{RowError, RowStore, SplitState};
 use std::cmp::Ordering;
 
@@ -29,17 +28,6 @@ impl RecordEditor<'_> {
     /// Merges another replica's state or excerpt.
     pub fn merge(&mut self, incoming: &State) -> Result<(), Fault> {
         self.merge_since(incoming, None)
-    }
-
-    /// Takes a fenced write of a strong key, whose term the caller has compared with its promise.
-    pub fn accept(&mut self, incoming: &State, since: Option<u64>) -> Result<(), Fault> {
-        self.merge_since(incoming, since)?;
-        // A later state of the same term includes the write, and one of a later term may not.
-        if self.record.head().stamp().term != incoming.stamp().term {
-            return Err(Fault::Fenced);
-        }
-        self.record.mark_first_hand();
-        Ok(())
     }
 
     /// Like [`Self::merge`], for a key that may be strong since an era.
@@ -208,18 +196,6 @@ impl RecordEditor<'_> {
         self.noting_damage(updated)
     }
 
-    /// Reads the pages that a change of these members would need, each of which may have a new score.
-    pub fn fetch_pages(&mut self, members: &[(Bytes, Option<Score>)]) -> Result<(), Fault> {
-        for (name, score) in members {
-            let old = self.excerpt([name])?.and_then(|it| score_of(&it, name));
-            for score in old.into_iter().chain(*score) {
-                let split = self.record.split_mut().ok_or(Fault::Broken)?;
-                split.count_up_to(score, &name_of(name), self.rows)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Replaces some entries of a split record by what `change` makes of their excerpt, which may be a whole state.
     pub fn rewrite<'n>(
         &mut self,
@@ -265,7 +241,7 @@ impl RecordEditor<'_> {
             return;
         };
         split.replace(before, after);
-        (self.record.changed, self.record.is_first_hand) = (true, false);
+        self.record.changed = true;
         let contexts = (&before.context, &after.context);
         (self.cache.changes()).note(self.key, contexts, &excerpt.names);
     }
@@ -324,8 +300,6 @@ impl RecordEditor<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunPurpose {
     Decision,
-    /// For their results and their effects. Nothing is stored.
-    Trial,
     /// Only to read their rows. It must not hold an order while it waits for the disk.
     Rehearsal,
 }

@@ -24,7 +24,6 @@ pub struct MemoryRecord {
     /// What is stored, made whole.
     pub state: State,
     pub own_writer: Option<WriterId>,
-    pub is_first_hand: bool,
     /// How many rows its edits have read.
     pub rows_read: usize,
     /// If it is split.
@@ -68,7 +67,6 @@ impl MemoryRecord {
                 .provide_generation(|| Ok::<_, ()>(self.generations))
                 .unwrap();
             self.own_writer = record.own_writer;
-            self.is_first_hand = record.is_first_hand;
             let (stored, _) = record.store(key, |generation, number, row| match row {
                 Some(row) => drop(self.rows.insert((generation, number), row)),
                 None => drop(self.rows.remove(&(generation, number))),
@@ -126,7 +124,6 @@ impl MemoryRecord {
             None => record.make_whole(self.state.clone()),
         }
         (record.own_writer, record.sizes) = (self.own_writer, sizes);
-        record.is_first_hand = self.is_first_hand;
         if let Some(split) = record.split_mut().filter(|it| !it.is_paged()) {
             split.sizes = sizes;
         }

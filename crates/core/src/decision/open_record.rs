@@ -2,18 +2,15 @@
 
 use bytes::Bytes;
 
-use crate::dynamo::eviction::{Evictable, KeyWeight};
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Content, Item, State};
-use crate::dynamo::version::Ledger;
+use crate::dynamo::usage::KeyWeight;
 use crate::dynamo::version::{Context, WriterId};
-use crate::wire::record::RecordHeader;
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
 use crate::wire::state::{StateError, decode_state, is_deleted};
-use std::sync::Arc;
 
 /// A record or a hint that a replica has loaded, and may change and store again. The default value stands for an absent
 /// key.
@@ -21,8 +18,6 @@ use std::sync::Arc;
 pub struct OpenRecord {
     form: RecordForm,
     pub own_writer: Option<WriterId>,
-    /// See [`RecordHeader::is_first_hand`]. Every change of the state clears it.
-    pub is_first_hand: bool,
     /// The size of its encoded state as it was loaded.
     pub bytes: usize,
     pub changed: bool,
@@ -187,20 +182,6 @@ impl OpenRecord {
         may_end.then(|| split.excerpt(Vec::new()).end())?
     }
 
-    /// The record's size, the time of its latest write and its expiry. `None` if the rule does not allow its eviction.
-    pub fn evictable(&self, key: &[u8], only_expiring: bool) -> Option<Evictable> {
-        let bytes = self.weight(key).evictable_bytes(only_expiring)?;
-        let plain = self.head().siblings.iter().map(|it| it.written);
-        let items = self.head().entries.items.iter().map(|it| it.written);
-        let rows = self.split().map(|it| it.totals.latest);
-        let written = plain.chain(items).chain(rows).max().unwrap_or(0);
-        Some(Evictable {
-            bytes,
-            written,
-            expires: self.end(),
-        })
-    }
-
     /// A damaged record is neither merged nor written to: its values and its context are unknown.
     pub fn check_undamaged(&self) -> Result<(), Fault> {
         if self.damaged {
@@ -267,7 +248,6 @@ impl OpenRecord {
         if self.split().is_some() || state != *self.head() || own_writer != self.own_writer {
             self.make_whole(state);
             (self.own_writer, self.changed) = (own_writer, true);
-            self.is_first_hand = false;
         }
     }
 
@@ -275,33 +255,7 @@ impl OpenRecord {
     pub fn overwrite(&mut self, state: State, own_writer: Option<WriterId>) {
         (self.form, self.own_writer) = (RecordForm::Whole(state, None), own_writer);
         (self.changed, self.damaged) = (true, false);
-        self.is_first_hand = false;
         (self.encoded, self.received) = (None, None);
-    }
-
-    /// Gives the state the ledger that its holder has made for it.
-    pub(super) fn set_ledger(&mut self, ledger: Arc<Ledger>) {
-        match &mut self.form {
-            RecordForm::Whole(state, _) => state.ledger = Some(ledger),
-            RecordForm::Split(split) => split.head.ledger = Some(ledger),
-        }
-        (self.encoded, self.received) = (None, None);
-        self.changed = true;
-    }
-
-    /// Notes that this node accepts the state as a write of its holder.
-    pub(super) fn mark_first_hand(&mut self) {
-        if !self.is_first_hand {
-            (self.is_first_hand, self.changed) = (true, true);
-            self.encoded = None;
-        }
-    }
-
-    fn header(&self) -> RecordHeader {
-        RecordHeader {
-            own_writer: self.own_writer,
-            is_first_hand: self.is_first_hand,
-        }
     }
 
     /// Keeps the bytes and the digest of a received state if that has replaced the record, as it usually does.
@@ -323,8 +277,8 @@ impl OpenRecord {
     /// A whole record as it is stored, and the encoded state in it.
     pub fn encode(&mut self) -> (Bytes, Bytes) {
         let encoded = self.encoded.take().unwrap_or_else(|| match &self.received {
-            Some((state, _)) => (encode_record(state, self.header()), state.clone()),
-            None => encode_state_record(self.head(), self.header()),
+            Some((state, _)) => (encode_record(state, self.own_writer), state.clone()),
+            None => encode_state_record(self.head(), self.own_writer),
         });
         self.encoded.insert(encoded).clone()
     }
@@ -336,7 +290,7 @@ impl OpenRecord {
         key: &Key,
         mut row: impl FnMut(Option<u64>, u64, Option<Bytes>),
     ) -> (Option<Bytes>, DigestEntry) {
-        let (before, header) = (self.stored_generation, self.header());
+        let (before, header) = (self.stored_generation, self.own_writer);
         let kept = match self.split().filter(|it| it.generation() == before) {
             Some(split) => split.row_count(),
             None => before.map_or(0, |_| u64::MAX),

@@ -1,9 +1,6 @@
 //! The decision on rows against that on the whole record, and what it reads.
 
 mod claims;
-mod ends;
-mod strong;
-mod transactions;
 
 use std::time::Duration;
 
@@ -14,7 +11,7 @@ use super::fixture::MemoryRecord;
 use super::*;
 use crate::dynamo::command::{ExpiryCondition, KeyCommand, NewExpiry, Returned, ScoreChange};
 use crate::dynamo::coordinator::DecideReply;
-use crate::dynamo::fixture::{all_strong, id, owned_by, seeds};
+use crate::dynamo::fixture::{id, owned_by, seeds};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
@@ -75,8 +72,7 @@ impl DecidingNode {
     fn decide_request(&mut self, now: u64, write: &DecideRequest) -> Result<DecideReply, Fault> {
         let mut view = View::without_ring(id("a"));
         let ring = owned_by(&["a"], None).at_level(self.level);
-        let is_strong = write.terms.strong.is_some();
-        view.ring = Some(if is_strong { all_strong(ring) } else { ring }.into());
+        view.ring = Some(ring.into());
         let mut decider = Decider {
             view: &view,
             clock: &now,

@@ -6,10 +6,8 @@
 pub mod command;
 pub mod coordinator;
 pub mod entropy;
-pub mod eviction;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
-pub mod handover;
 pub mod health;
 pub mod key;
 pub mod listing;
@@ -25,9 +23,7 @@ pub mod replica_state;
 pub mod ring;
 pub mod shard_scope;
 pub mod sites;
-pub mod terms;
 pub mod time;
-pub mod transaction;
 pub mod update;
 pub mod usage;
 pub mod version;

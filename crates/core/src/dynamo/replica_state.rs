@@ -373,7 +373,6 @@ impl View {
                 !self.stranger && !self.has_old_copy(partition),
             ),
             OwnerSet::Fallback(_) => (self.keeps_for_another(set), self.trusts_its_hints()),
-            OwnerSet::Strong => (placement.involves(&self.me), self.votes_on(partition)),
         };
         match (admitted, ready) {
             (false, _) => Err(Fault::NotOwner),
@@ -395,7 +394,7 @@ impl View {
         }
         self.admit_write(partition, epoch, set)?;
         match set {
-            OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Strong => Ok(()),
+            OwnerSet::Current | OwnerSet::Incoming => Ok(()),
             OwnerSet::Fallback(_) => self.admit_fallback(self.placement(partition, epoch)?, set),
         }
     }
@@ -403,9 +402,6 @@ impl View {
     /// Whether this node may answer a read under an epoch: as an owner in the addressed set, unless
     /// it has promised otherwise, or as a fallback.
     pub fn admit_read(&self, partition: Partition, epoch: u64, set: OwnerSet) -> Result<(), Fault> {
-        if set == OwnerSet::Strong {
-            return self.admit_write(partition, epoch, set);
-        }
         let placement = self.placement(partition, epoch)?;
         if let OwnerSet::Fallback(_) = set {
             self.admit_fallback(placement, set)?;
@@ -421,9 +417,7 @@ impl View {
         match set {
             OwnerSet::Current if self.is_flipped(partition) => Err(Fault::Flipped),
             OwnerSet::Incoming if lacks_some => Err(Fault::NotReady),
-            OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Fallback(_) | OwnerSet::Strong => {
-                Ok(())
-            }
+            OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Fallback(_) => Ok(()),
         }
     }
 

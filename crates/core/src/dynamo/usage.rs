@@ -1,23 +1,18 @@
 //! The keys and bytes under a prefix, by the next segment of their names.
 
-mod forecast;
-
-pub use forecast::CacheForecast;
-
 use std::cmp::Reverse;
+mod caches;
+
+pub use caches::{CacheForecast, CacheRefusal, KeyWeight};
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::eviction::KeyWeight;
-
 /// When a report reaches twice this number of groups, it keeps this many of the largest. The other groups are merged
 /// into [`UsageReport::other`].
 pub const MAX_GROUPS: usize = 2000;
-
-/// The length of [`UsageReport::largest`].
-const LARGEST_KEYS: usize = 64;
 
 /// Which keys to count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,17 +41,10 @@ pub struct UsageReport {
     /// The keys of the groups that are left out.
     pub other: UsageSum,
     pub tombstones: UsageSum,
-    /// The number of partitions that the member decides but had no time to scan.
-    ///
-    /// Only the forecast of a cache rule needs this field and the following ones.
-    #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
-    pub unscanned: u64,
+
     /// The bytes of the keys without a lifetime.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub permanent_bytes: u64,
-    /// The largest keys, the largest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub largest: Vec<KeyWeight>,
 }
 
 impl UsageQuery {
@@ -89,10 +77,9 @@ impl UsageReport {
             KeyWeight::Deleted(bytes) => self.tombstones.add(UsageSum { keys: 1, bytes }),
             KeyWeight::Expiring(bytes) | KeyWeight::Permanent(bytes) => {
                 self.add(query.group_of(key), UsageSum { keys: 1, bytes });
-                self.permanent_bytes += bytes - weight.evictable_bytes(true).unwrap_or(0);
-                let is_larger = |it: &KeyWeight| it.evictable_bytes(false) >= Some(bytes);
-                (self.largest).insert(self.largest.partition_point(is_larger), weight);
-                self.largest.truncate(LARGEST_KEYS);
+                if weight == KeyWeight::Permanent(bytes) {
+                    self.permanent_bytes += bytes;
+                }
             }
         }
     }
@@ -110,6 +97,7 @@ impl UsageReport {
     /// Adds the groups and the tombstones of other partitions.
     pub fn merge(&mut self, other: Self) {
         self.partitions += other.partitions;
+        self.permanent_bytes += other.permanent_bytes;
         self.other.add(other.other);
         self.tombstones.add(other.tombstones);
         for (group, sum) in other.groups {
@@ -119,12 +107,9 @@ impl UsageReport {
 
     /// Joins two reports on different keys, each of which has been extrapolated. The smaller sample describes both.
     #[must_use]
-    pub fn beside(mut self, mut other: Self) -> Self {
+    pub fn beside(mut self, other: Self) -> Self {
         let partitions = self.partitions.min(other.partitions);
-        self.permanent_bytes += other.permanent_bytes;
-        self.largest.append(&mut other.largest);
-        (self.largest).sort_by_key(|it| Reverse(it.evictable_bytes(false)));
-        self.largest.truncate(LARGEST_KEYS);
+
         self.merge(other);
         Self { partitions, ..self }
     }

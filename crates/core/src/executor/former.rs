@@ -10,7 +10,7 @@ use crate::dynamo::command::{KeyCommand, MovedValues};
 use crate::dynamo::record::list::split_taken;
 use crate::dynamo::record::{Body, Content, Sibling, SlotEdit, State, ValueType};
 use crate::dynamo::version::{Context, Dot, Ledger, RequestId, ShardVersion, Term, WriteStamp};
-use crate::wire::strong::decode_effects;
+use crate::wire::pack::Unpacker;
 
 /// Shows the elements of a list that were popped without a confirmation.
 pub fn return_taken(state: &mut State) {
@@ -30,10 +30,17 @@ pub fn part_values(mut part: State, now: u64) -> MovedValues {
     moved_values(&part.at(now))
 }
 
+/// The effects of a transaction, as its intent holds them. `None` if they are damaged.
+pub fn decode_effects(effects: &[u8]) -> Option<Vec<KeyCommand>> {
+    let mut input = Unpacker(effects);
+    input.row().ok()?;
+    input.value().ok()
+}
+
 /// The commands of an intent. They name the elements of a list and never their places, so they also suit a list whose taken
 /// elements have returned. `None` if they are damaged.
 pub fn intended_commands(effects: &[u8]) -> Option<Vec<KeyCommand>> {
-    let mut commands = decode_effects(effects).ok()?;
+    let mut commands = decode_effects(effects)?;
     for command in &mut commands {
         if let KeyCommand::Edit(edit) = command
             && edit.of == ValueType::List

@@ -1,6 +1,5 @@
 //! The commands on lists.
 
-use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -9,12 +8,9 @@ use super::Outcome;
 use super::ordered::{OrderedKey, names_in};
 use super::text::{stored_field, string_of};
 use crate::dynamo::command::{
-    CommandError, ExpiryCondition, KeyCommand, ListCommand, ReplyTree, Returned, Settlement,
-    TAKEN_MS, TakenPop,
+    CommandError, ExpiryCondition, KeyCommand, ListCommand, ReplyTree, Returned,
 };
-use crate::dynamo::record::list::{
-    ListEnd, name_between, pushed_at, pushed_names, score_of, split_taken, taken,
-};
+use crate::dynamo::record::list::{ListEnd, name_between, pushed_at, pushed_names, score_of};
 use crate::dynamo::record::{RankQuery, RankSpan, Ranked, ValueType};
 
 const LIST: ValueType = ValueType::List;
@@ -23,23 +19,17 @@ const LIST: ValueType = ValueType::List;
 const FIRST_SEARCH: usize = 16;
 const LONGEST_SEARCH: usize = 4096;
 
-/// One pop returns at most so many overdue elements to a huge list. They fit into a request whatever their size.
-const RETURNED_AT_ONCE: usize = 8;
-
 const NO_PLACE: &str =
     "UNSUPPORTED too many elements were inserted at this place of the list; rebuild it with RPUSH";
 
 /// A list while one command runs on it.
 struct OpenList<'a> {
     key: &'a mut dyn OrderedKey,
-    /// The number of its elements before the command, without the taken ones.
+    /// The number of its elements before the command.
     length: usize,
 }
 
 pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Returned> {
-    if command.pops() {
-        return_overdue(key)?;
-    }
     let mut list = OpenList { key, length: 0 };
     list.length = list.query(ListEnd::Left, 0..0)?.count;
     Ok(Returned::Tree(match command {
@@ -74,13 +64,11 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
         } => list.insert(*side, pivot, value, *seed)?,
         ListCommand::Set(index, value) => list.set(*index, value)?,
         ListCommand::Pop(..) | ListCommand::Take(..) if list.length == 0 => ReplyTree::NoList,
-        ListCommand::Pop(end, count) => {
+        ListCommand::Pop(end, count) | ListCommand::Take(end, count) => {
             let names = list.names(*end, 0..*count)?;
             let elements = texts(&list.contents(&names)?);
             list.remove(names).map(|()| elements)?
         }
-        ListCommand::Take(end, count) => return list.take(*end, *count),
-        ListCommand::Settle(all) => list.settle(all).map(|()| ReplyTree::Done)?,
         ListCommand::Remove(count, value) => {
             let most = Some(magnitude(*count)).filter(|it| *it > 0);
             let found = list.search(
@@ -95,28 +83,6 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
         }
         ListCommand::Trim(from, to) => list.trim(*from, *to).map(|()| ReplyTree::Done)?,
     }))
-}
-
-/// Puts the taken elements whose time is over back at their places.
-fn return_overdue(key: &mut dyn OrderedKey) -> Outcome<()> {
-    let overdue = RankSpan::Scores(
-        Bound::Excluded(score_of(0)),
-        Bound::Included(score_of(key.time())),
-    );
-    let take = key.at_once().map_or(usize::MAX, |_| RETURNED_AT_ONCE);
-    let names = names_in(key.query(
-        LIST,
-        &RankQuery {
-            take,
-            ..RankQuery::all(overdue)
-        },
-    )?);
-    if names.is_empty() {
-        return Ok(());
-    }
-    let contents = key.contents(LIST, &names)?.into_iter();
-    let returned = contents.map(|content| content.map(|it| split_taken(&it).1));
-    key.edit(LIST, names.into_iter().zip(returned).collect())
 }
 
 fn texts(contents: &[Bytes]) -> ReplyTree {
@@ -269,61 +235,27 @@ impl OpenList<'_> {
         Ok(ReplyTree::Done)
     }
 
-    fn take(&mut self, end: ListEnd, count: usize) -> Outcome<Returned> {
-        let names = self.names(end, 0..count)?;
-        let contents = self.contents(&names)?;
-        let until = self.key.time() + TAKEN_MS;
-        let marked = contents.iter().map(|json| Some(taken(json, until)));
-        self.hide(names.iter().cloned().zip(marked).collect())?;
-        Ok(Returned::Taken(Box::new(TakenPop {
-            elements: texts(&contents),
-            undo: Settlement {
-                names,
-                until,
-                is_confirmed: false,
-            },
-        })))
-    }
-
     fn trim(&mut self, from: i64, to: i64) -> Outcome<()> {
         let kept = self.span(from, to);
         if self.key.at_once().is_some() && kept.is_empty() {
             return self.key.write(&KeyCommand::Delete);
         }
-        self.before_hiding(self.length - kept.len())?;
+        self.before_removing(self.length - kept.len())?;
         let ends = [0..kept.start, kept.end..self.length];
         (self.key).remove_found(LIST, &ends.map(|places| query_of(ListEnd::Left, places)))
     }
 
     fn remove(&mut self, names: Vec<Bytes>) -> Outcome<()> {
-        self.hide(names.into_iter().map(|name| (name, None)).collect())
+        self.before_removing(names.len())?;
+        self.key
+            .edit(LIST, names.into_iter().map(|name| (name, None)).collect())
     }
 
-    /// Removes or takes elements.
-    fn hide(&mut self, fields: Vec<(Bytes, Option<Bytes>)>) -> Outcome<()> {
-        self.before_hiding(fields.len())?;
-        self.key.edit(LIST, fields)
-    }
-
-    /// A list that readers will no longer see loses its lifetime, even if taken elements stay.
-    fn before_hiding(&mut self, count: usize) -> Outcome<()> {
+    /// A list that loses all its elements loses its lifetime too.
+    fn before_removing(&mut self, count: usize) -> Outcome<()> {
         if count == self.length && self.key.expires() {
             (self.key).write(&KeyCommand::Expire(None, ExpiryCondition::default()))?;
         }
         Ok(())
-    }
-
-    fn settle(&mut self, all: &[Settlement]) -> Outcome<()> {
-        let mut fields = BTreeMap::new();
-        for settlement in all {
-            let contents = self.contents(&settlement.names)?;
-            for (name, content) in settlement.names.iter().zip(contents) {
-                let (until, json) = split_taken(&content);
-                if until == settlement.until {
-                    fields.insert(name.clone(), (!settlement.is_confirmed).then_some(json));
-                }
-            }
-        }
-        self.key.edit(LIST, fields.into_iter().collect())
     }
 }

@@ -4,7 +4,6 @@
 
 mod composite;
 mod content;
-mod ends;
 pub mod former;
 pub mod glob;
 mod hyperloglog;
@@ -26,7 +25,6 @@ mod working_set;
 
 pub use composite::{SteppedKey, run_composite};
 pub use content::{content, moved_values, plain_string, string};
-pub use ends::{END_BYTES, run_on_ends};
 pub use hyperloglog::{HyperLogLog, RegisterUnion};
 pub use open_key::{ContentPart, OpenKey};
 pub use ordered::OrderedKey;
@@ -47,9 +45,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::record::{
     Body, Edit, ItemSlot, OtherValues, Score, State, TimeAndLimits, ValueChange, ValueType,
 };
-use crate::dynamo::update::{
-    DecideRequest, LockCall, LockHolder, LockStep, RefusalKind, WriteOp, decide,
-};
+use crate::dynamo::update::{DecideRequest, RefusalKind, WriteOp, decide};
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::limits::VALUE_BYTES;
 
@@ -57,17 +53,9 @@ use crate::limits::VALUE_BYTES;
 pub type Outcome<T> = Result<T, CommandError>;
 
 /// The write that runs these commands. A lone set or delete becomes a put or a delete, which another
-/// owner may try again. Its result is 1, or 0 if it finds nothing. `holder` has the key's lock.
-pub fn write_of(key: Key, commands: &[KeyCommand], holder: Option<LockHolder>) -> WriteOperation {
+/// owner may try again. Its result is 1, or 0 if it finds nothing.
+pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
     let put = |value: &Bytes, expires| WriteOp::Put(stored_string(value.clone()).until(expires));
-    let sent = |command: &KeyCommand| {
-        // An owner of 0.4 draws no samples. One that has granted a lock is newer.
-        if holder.is_none() && matches!(command, KeyCommand::ReadSample(_)) {
-            KeyCommand::Read
-        } else {
-            command.clone()
-        }
-    };
     let (op, ttl_ms) = match commands {
         [KeyCommand::Delete] => (WriteOp::Delete, None),
         [
@@ -82,12 +70,10 @@ pub fn write_of(key: Key, commands: &[KeyCommand], holder: Option<LockHolder>) -
             NewExpiry::In(millis) => (put(value, None), Some(millis)),
             NewExpiry::Keep => (WriteOp::Commands(commands.to_vec()), None),
         },
-        _ => (WriteOp::Commands(commands.iter().map(sent).collect()), None),
+        _ => (WriteOp::Commands(commands.to_vec()), None),
     };
-    let step = LockStep::Pass;
     WriteOperation {
         ttl_ms,
-        lock: holder.map(|holder| LockCall::new(holder, step)),
         ..WriteOperation::new(key, op)
     }
 }

@@ -74,7 +74,6 @@ pub fn run_simple(key: &mut impl OpenKey, command: &KeyCommand) -> Outcome<Retur
         | KeyCommand::IfVersion(_)
         | KeyCommand::List(_)
         | KeyCommand::Stream(_)
-        | KeyCommand::ReadEnds(_)
         | KeyCommand::Lua(_) => return Err(CommandError::WrongType),
     }))
 }

@@ -21,23 +21,13 @@ const STRAINED: &[Kind] = &[
     Kind::Overloaded,
 ];
 /// The reasons for refused requests that are in neither `ABSENT` nor `STRAINED`.
-const REFUSING: &[Kind] = &[
-    Kind::CacheFull,
-    Kind::CacheTombstones,
-    Kind::HintsNearLimit,
-    Kind::Clock,
-];
+const REFUSING: &[Kind] = &[Kind::CacheFull, Kind::HintsNearLimit, Kind::Clock];
 
 /// A cause may be observed this much later than its consequence.
 const DATING_MS: u64 = 2000;
 
 /// Findings of these kinds count what has happened since they began, so a later cause cannot explain them.
-pub(super) const COUNTING: [Kind; 4] = [
-    Kind::WithoutHandover,
-    Kind::RequestsFail,
-    Kind::RequestsSlow,
-    Kind::Overloaded,
-];
+pub(super) const COUNTING: [Kind; 3] = [Kind::RequestsFail, Kind::RequestsSlow, Kind::Overloaded];
 
 /// Some kinds of consequences, and the groups of kinds that can cause them. An earlier group is a closer explanation.
 type Causation = (&'static [Kind], &'static [&'static [Kind]]);
@@ -58,7 +48,6 @@ const OF_ITS_SUBJECT: [Causation; 4] = [
             Kind::OldRing,
             Kind::Behind,
             Kind::ShardBehind,
-            Kind::WithoutHandover,
             Kind::ReplicasDiffer,
             Kind::Logged,
         ],
@@ -69,16 +58,15 @@ const OF_ITS_SUBJECT: [Causation; 4] = [
 ];
 
 /// The cause may have any subject.
-const OF_ANY_SUBJECT: [Causation; 6] = [
+const OF_ANY_SUBJECT: [Causation; 5] = [
     (
         &[Kind::NoMajority, Kind::MoveBlocked],
         &[&[Kind::Refused, Kind::Unreachable, Kind::Cut]],
     ),
     // The members on both sides of a cut lack writes, but the finding `Cut` has only one of them as its subject.
-    (&[Kind::Behind, Kind::WithoutHandover], &[&[Kind::Cut]]),
+    (&[Kind::Behind], &[&[Kind::Cut]]),
     (
         &[
-            Kind::StrongUnavailable,
             Kind::StrongPending,
             Kind::ShardUnavailable,
             Kind::MoveStuck,
@@ -87,7 +75,6 @@ const OF_ANY_SUBJECT: [Causation; 6] = [
         ],
         &[ABSENT],
     ),
-    (&[Kind::CacheTombstones], &[ABSENT, &[Kind::DiskLow]]),
     (&[Kind::Overloaded, Kind::RequestsSlow], &[STRAINED]),
     (&[Kind::RequestsFail], &[REFUSING, ABSENT, STRAINED]),
 ];

@@ -54,7 +54,7 @@ const COUNTED: Smoothing = Smoothing {
     ..REMEMBERED
 };
 
-const SMOOTHED: [(Kind, Smoothing); 13] = [
+const SMOOTHED: [(Kind, Smoothing); 12] = [
     // One late answer makes the failure detector rate a member as slow for three seconds.
     (
         Kind::Slow,
@@ -91,7 +91,6 @@ const SMOOTHED: [(Kind, Smoothing); 13] = [
     (Kind::ShardBehind, PASSING),
     (Kind::ShardStalled, FLICKERING),
     (Kind::CacheFull, FLICKERING),
-    (Kind::CacheTombstones, FLICKERING),
     (Kind::OrdersDisplaced, COUNTED),
     (Kind::Overloaded, COUNTED),
     (Kind::RequestsFail, COUNTED),

@@ -41,7 +41,7 @@ pub use strong_prefix::StrongPrefix;
 pub use symptoms::symptoms;
 pub use vitals::{
     CredentialVitals, DiskParts, DiskVitals, LevelVitals, MemberVitals, RecentCounts, RedisVitals,
-    RingVitals, SkippedOwner, Vitals,
+    RingVitals, Vitals,
 };
 pub use wording::own_cause;
 
@@ -70,6 +70,6 @@ pub fn judge(survey: &HealthSurvey) -> ClusterVerdict {
         nodes,
         findings: causes::nested(findings),
         sites: sites::overview(&survey.asked.sites),
-        strong: strong::overview(&survey.asked, &inquiry.figures),
+        strong: strong::overview(&survey.asked),
     }
 }

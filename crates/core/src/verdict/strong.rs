@@ -1,12 +1,9 @@
 //! The symptoms of strong prefixes, and their wording.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::CLUSTER;
 use super::vitals::Vitals;
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{DEFAULT_PREFIX, Strength};
-use crate::text::counted;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Symptom};
 
@@ -18,34 +15,17 @@ pub fn awaited_steps<'a>(figures: impl Iterator<Item = &'a Figures>) -> Vec<Stri
     steps.sort_unstable();
     steps.dedup();
     if steps.is_empty() {
-        steps.push("the members to compare the replicas of the keys".to_owned());
+        steps.push("the move of the keys to begin".to_owned());
     }
     steps
 }
 
-pub(super) fn strong_symptoms(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
+pub(super) fn strong_symptoms(vitals: &Vitals) -> Vec<Symptom> {
     let prefixes = vitals.ring.iter().flat_map(|ring| &ring.strong);
     let pending = prefixes.filter(|it| it.state.is_pending());
-    let pending =
-        pending.map(|it| Symptom::new(Kind::StrongPending, &it.prefix).saying(it.state_name()));
-    let is_unavailable = figures.strong.without_majority > 0;
-    let unavailable = is_unavailable.then(|| Symptom::new(Kind::StrongUnavailable, CLUSTER));
-    pending.chain(unavailable).collect()
-}
-
-/// The advice for strong keys without a majority. Several owners report the same partition, so their numbers are not added.
-pub(super) fn lack_of_majority(figures: &BTreeMap<&str, &Figures>) -> String {
-    let all = || figures.values().map(|it| &it.strong);
-    let most = all().map(|it| it.without_majority).max().unwrap_or(0);
-    let silent: BTreeSet<&str> = all()
-        .flat_map(|it| &it.silent)
-        .map(NodeId::as_str)
-        .collect();
-    format!(
-        "in at least {}, their reads and writes get 503 or TRYAGAIN until enough of these owners take part again: {}",
-        counted(most, "partition"),
-        Vec::from_iter(silent).join(", ")
-    )
+    pending
+        .map(|it| Symptom::new(Kind::StrongPending, &it.prefix).saying(it.state_name()))
+        .collect()
 }
 
 /// The advice for keys that the upgrade has left on the ring.
@@ -62,8 +42,8 @@ pub(super) fn delay(figures: &BTreeMap<&str, &Figures>) -> String {
     format!("the change needs all members, and waits for {steps}")
 }
 
-/// One line with the rules and the takeovers; `None` if there is no rule.
-pub(super) fn overview(asked: &Vitals, figures: &BTreeMap<&str, &Figures>) -> Option<String> {
+/// One line with the rules; `None` if there is no rule.
+pub(super) fn overview(asked: &Vitals) -> Option<String> {
     let prefixes = &asked.ring.as_ref()?.strong;
     let shown = prefixes.iter().map(|it| {
         if it.state.is_pending() {
@@ -74,12 +54,6 @@ pub(super) fn overview(asked: &Vitals, figures: &BTreeMap<&str, &Figures>) -> Op
             format!("\"{}\"", it.prefix)
         }
     });
-    let takeovers: u64 = figures.values().map(|it| it.strong.takeovers).sum();
-    (!prefixes.is_empty()).then(|| {
-        format!(
-            "strong prefixes: {}; {} of a partition since the members started",
-            shown.collect::<Vec<_>>().join(", "),
-            counted(takeovers, "takeover")
-        )
-    })
+    (!prefixes.is_empty())
+        .then(|| format!("strong prefixes: {}", shown.collect::<Vec<_>>().join(", ")))
 }

@@ -7,13 +7,10 @@ use super::shard::shard_symptoms;
 use super::sites::site_symptoms;
 use super::strong::strong_symptoms;
 use super::vitals::{MemberVitals, RecentCounts, Vitals};
-use crate::dynamo::eviction::CacheRefusal;
 use crate::wire::figures::Figures;
 use crate::wire::findings::Severity::{Evidence, Notice};
 use crate::wire::findings::{FindingKind as Kind, Symptom};
 
-/// Writes without a handover are reported for this many seconds after the last one.
-const WITHOUT_HANDOVER_SECONDS: u64 = 600;
 /// Two replicas that have differed for more seconds are reported.
 const DIFFERING_SECONDS: u64 = 900;
 /// Hints that take a larger percentage of their limit are a problem.
@@ -27,7 +24,7 @@ pub fn symptoms(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
     found.extend(vitals.members.iter().flat_map(of_member).flatten());
     found.extend(of_replicas(vitals, figures));
     found.extend(of_ring(vitals, figures));
-    found.extend(strong_symptoms(vitals, figures));
+    found.extend(strong_symptoms(vitals));
     found.extend((figures.shard.iter()).flat_map(|it| shard_symptoms(&vitals.node, it)));
     found.extend(of_programs(vitals, figures));
     let recent = vitals.recent.unwrap_or_default();
@@ -76,14 +73,13 @@ fn disk_usage(vitals: &Vitals) -> String {
     )
 }
 
-fn of_member(member: &MemberVitals) -> [Option<Symptom>; 7] {
+fn of_member(member: &MemberVitals) -> [Option<Symptom>; 6] {
     let about = |kind| Symptom::new(kind, &member.name);
     let clock = |lead: i64| {
         let how = if lead > 0 { "ahead of" } else { "behind" };
         let seconds = lead.unsigned_abs() / 1000;
         (seconds > 0).then(|| about(Kind::Clock).counting(seconds).saying(how))
     };
-    let skipped = (member.without_handover).filter(|it| it.seconds_ago < WITHOUT_HANDOVER_SECONDS);
     let differing = (member.differing_seconds).filter(|it| *it > DIFFERING_SECONDS);
     [
         (member.problem.as_ref()).map(|problem| about(Kind::Refused).saying(problem)),
@@ -91,12 +87,6 @@ fn of_member(member: &MemberVitals) -> [Option<Symptom>; 7] {
         (member.slow_ms.filter(|time| *time >= SLOW_MS))
             .map(|time| about(Kind::Slow).counting(time)),
         member.clock_lead_ms.and_then(clock),
-        skipped.map(|it| Symptom {
-            ended_ms_ago: Some(it.seconds_ago * 1000),
-            ..about(Kind::WithoutHandover)
-                .rated(Notice)
-                .counting(it.writes)
-        }),
         (differing.filter(|_| member.reachable)).map(|seconds| {
             about(Kind::ReplicasDiffer)
                 .rated(Notice)
@@ -167,17 +157,11 @@ fn of_programs(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
     };
     let caches = figures
         .refusing
-        .iter()
-        .filter_map(|(prefix, why)| match why {
-            CacheRefusal::Overfull => Some(Symptom::new(Kind::CacheFull, prefix)),
-            // A full disk has no room for any tombstone, but the tombstones have not filled it.
-            CacheRefusal::Tombstones if vitals.space() == "full" => None,
-            CacheRefusal::Tombstones => Some(Symptom::new(Kind::CacheTombstones, prefix)),
-        });
+        .keys()
+        .map(|prefix| Symptom::new(Kind::CacheFull, prefix));
     let unsupported = listed(Kind::RedisUnsupported, &figures.unsupported);
     let of_redis = vitals.redis.iter().flat_map(|it| {
         [
-            listed(Kind::NotAtomic, &it.not_atomic),
             listed(Kind::TransactionsRefused, &it.refused_transactions),
             listed(Kind::PoppedLists, &it.popped_lists),
         ]

@@ -6,9 +6,9 @@ mod strong;
 
 use super::warnings::{LoggedLine, RecentWarnings};
 use super::*;
-use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::fixture::id;
 use crate::dynamo::ring::Strength;
+use crate::dynamo::usage::CacheRefusal;
 use crate::wire::figures::{Figures, HintFigures};
 use crate::wire::findings::{FindingKind, Symptom};
 
@@ -109,14 +109,6 @@ impl Ward {
         self.ring(|ring| ring.strong = vec![rule.clone()]);
     }
 
-    /// Makes n2 report writes that were decided in place of n3 without a handover.
-    fn skip_owner(&mut self) {
-        self.seen(1, 2).without_handover = Some(SkippedOwner {
-            writes: 9,
-            seconds_ago: 0,
-        });
-    }
-
     fn report(&mut self, at: usize) -> Figures {
         let found = symptoms(&self.vitals[at], &self.figures[at]);
         let dated = self.episodes[at].update(self.now, found);
@@ -172,19 +164,18 @@ fn a_healthy_cluster_has_no_finding() {
 }
 
 #[test]
-fn a_dead_member_is_dated_by_its_first_observer_and_explains_what_another_member_has_seen() {
+fn a_dead_member_is_dated_by_its_first_observer_and_explains_what_follows() {
     let mut ward = Ward::new();
     ward.after(100);
     ward.kill(2);
     ward.after(30);
     ward.episodes[0] = Episodes::default();
-    ward.skip_owner();
     ward.hints(1);
     ward.recent().failed = 50;
     let verdict = ward.after(20);
     assert_eq!(
         outline(&verdict.findings),
-        "unreachable n3 [requests_fail cluster, without_handover n3, tombstones_kept cluster]"
+        "unreachable n3 [requests_fail cluster, tombstones_kept cluster]"
     );
     assert_eq!(verdict.headline, "Not all well: 2 of 3 nodes ready");
     let dead = &verdict.findings[0];
@@ -205,13 +196,8 @@ fn p13_a_full_disk_is_the_one_cause_of_what_follows_from_it() {
     let mut ward = Ward::new();
     ward.disk("full");
     ward.hints(1);
-    ward.skip_owner();
-    ward.refuse(CacheRefusal::Tombstones);
     let verdict = ward.after(5);
-    assert_eq!(
-        outline(&verdict.findings),
-        "disk_full n3 [behind n3, without_handover n3]"
-    );
+    assert_eq!(outline(&verdict.findings), "disk_full n3 [behind n3]");
     assert_eq!(verdict.findings[0].age_ms, Some(5000));
     assert!(
         verdict

@@ -86,20 +86,12 @@ pub struct MemberVitals {
     pub clock_lead_ms: Option<i64>,
     /// Why it takes no part although a process answers for it, and what helps.
     pub problem: Option<String>,
-    pub without_handover: Option<SkippedOwner>,
     /// The time of its answers, if the failure detector rates them as slow.
     #[serde(skip)]
     pub slow_ms: Option<u64>,
     /// The seconds since anti-entropy last found no difference between it and this node.
     #[serde(skip)]
     pub differing_seconds: Option<u64>,
-}
-
-/// The writes that other nodes have decided in place of a member, without a handover.
-#[derive(Debug, Clone, Copy, Deserialize)]
-pub struct SkippedOwner {
-    pub writes: u64,
-    pub seconds_ago: u64,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -132,8 +124,6 @@ pub struct CredentialVitals {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct RedisVitals {
-    /// The runs of each script that was not atomic, by its hash.
-    pub not_atomic: BTreeMap<String, u64>,
     /// How often each command was refused as a transaction that cannot be atomic.
     pub refused_transactions: BTreeMap<String, u64>,
     /// The pops of each list that is not strong.

@@ -10,10 +10,6 @@ pub const COVERED: &[(&str, Kind)] = &[
     ("member unreachable", Kind::Unreachable),
     ("member clock out of sync", Kind::Clock),
     ("a cache refuses writes", Kind::CacheFull),
-    (
-        "writes were decided in place of an owner",
-        Kind::WithoutHandover,
-    ),
     ("under-replicated", Kind::TooFewMembers),
     ("site unavailable", Kind::SiteAway),
     ("this site was restored or is outdated", Kind::SiteProblem),
@@ -23,7 +19,6 @@ pub const COVERED: &[(&str, Kind)] = &[
     ("memory is nearly used up", Kind::Memory),
     ("file reload failed", Kind::Credentials),
     ("a Redis client has sent", Kind::RedisUnsupported),
-    ("a script is not atomic", Kind::NotAtomic),
 ];
 
 /// The warnings that are not about the health of a member. `quorate doctor` checks the limit of open files.

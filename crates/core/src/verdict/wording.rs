@@ -11,18 +11,17 @@ use crate::wire::findings::{Finding, FindingKind as Kind, Symptom};
 const NAMED: usize = 3;
 
 /// The subject of these kinds is a site or a prefix, which may have the name of a member.
-const OF_NO_MEMBER: [Kind; 7] = [
+const OF_NO_MEMBER: [Kind; 6] = [
     Kind::StrongPending,
     Kind::SiteAway,
     Kind::SiteProblem,
     Kind::SiteLags,
     Kind::SiteCleanup,
     Kind::CacheFull,
-    Kind::CacheTombstones,
 ];
 
 /// Symptoms of these kinds are single occurrences, which have no end.
-pub(super) const MOMENTARY: [Kind; 3] = [Kind::WithoutHandover, Kind::Logged, Kind::Mended];
+pub(super) const MOMENTARY: [Kind; 2] = [Kind::Logged, Kind::Mended];
 
 pub(super) fn finding(joint: JointSymptom, inquiry: &Inquiry<'_>) -> Finding {
     let cause = cause(&joint);
@@ -122,7 +121,6 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::Clock => format!("the clock of {it} is {amount} s {detail} that of {by}"),
         Kind::TooFewMembers => "the cluster has fewer members than replicas per key".to_owned(),
         Kind::NoMajority => format!("{by} reaches no majority"),
-        Kind::StrongUnavailable => format!("strong keys lack a majority of their owners at {by}"),
         Kind::StrongPending => format!("the strong prefix \"{it}\" {is} still {detail}"),
         Kind::KeptOnRing => "the upgrade has left Redis keys and caches ordinary".to_owned(),
         Kind::ShardUnavailable => format!("the shard has no leader for the clients of {by}"),
@@ -133,15 +131,11 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::Behind if *amount > 0 => format!("{it} is behind"),
         Kind::Behind => format!("{it} may be behind"),
         Kind::HintsNearLimit => format!("{it} uses {amount} % of its space for hints"),
-        Kind::CacheFull | Kind::CacheTombstones => format!("the cache \"{it}\" {refuses} writes"),
+        Kind::CacheFull => format!("the cache \"{it}\" {refuses} writes"),
         Kind::OrdersDisplaced => format!("{it} sorts large keys again and again"),
         Kind::Overloaded => format!("{operations} found {it} overloaded"),
         Kind::RequestsFail => format!("{operations} failed at {by}"),
         Kind::RequestsSlow => format!("{operations} took over 0.5 s at {by}"),
-        Kind::WithoutHandover => format!(
-            "other nodes decided {} in place of {it} without a handover, for clients of {by}",
-            counted(joint.total, "write").trim_start_matches("0 ")
-        ),
         Kind::TombstonesKept if *amount == 0 => "no tombstone can be removed".to_owned(),
         Kind::TombstonesKept => format!("all nodes keep their tombstones, and {by} has {amount}"),
         Kind::ReplicasDiffer => format!("the replicas of {it} keep differing from those of {by}"),
@@ -149,7 +143,6 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::Staged => format!("staged: {detail}"),
         Kind::LevelHeldBack => format!("the feature level is held back by {detail}"),
         Kind::RedisUnsupported => format!("{it} has refused Redis commands as unsupported"),
-        Kind::NotAtomic => format!("{it} has run scripts that are not atomic"),
         Kind::TransactionsRefused => format!("{it} has refused transactions that cannot be atomic"),
         Kind::PoppedLists => format!("clients of {it} pop lists that are not strong"),
         Kind::KeyNearLimit => "keys have reached half of their size limit".to_owned(),
@@ -192,11 +185,6 @@ const ADVICE: &[(Kind, &str)] = &[
          the size with quorate cache set",
     ),
     (
-        Kind::CacheTombstones,
-        "clients get OOM or 507 while the tombstones of its evicted keys take over a quarter \
-         of the free disk space. Free some space, or wait until the tombstones are removed",
-    ),
-    (
         Kind::OrdersDisplaced,
         "the orders of its sorted sets, lists and streams do not fit into their sixteenth of --memory, so commands \
          on them are slow. Raise --memory, or shorten the keys",
@@ -212,11 +200,6 @@ const ADVICE: &[(Kind, &str)] = &[
     (
         Kind::RequestsSlow,
         "look for a hot or large key, a slow disk or a busy processor",
-    ),
-    (
-        Kind::WithoutHandover,
-        "if your programs use locks or ids, two clients may both have got one. Make their keys safe with \
-         quorate strong set PREFIX",
     ),
     (
         Kind::TombstonesKept,
@@ -296,17 +279,14 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::Silent => detail.clone(),
         Kind::Staged => "it waits for a commit".to_owned(),
         Kind::Behind => format!("it {detail}"),
-        Kind::StrongUnavailable => strong::lack_of_majority(&inquiry.figures),
         Kind::NoMajority => lack_of_members(inquiry),
         Kind::ShardUnavailable => shard::lack_of_leader(&inquiry.figures),
         Kind::ShardBehind => format!("it {detail}; stop no other voter until it is current"),
         Kind::StrongPending => strong::delay(&inquiry.figures),
         Kind::KeptOnRing => strong::lack_of_room(),
         Kind::LevelHeldBack => lack_of_level(inquiry),
+        Kind::TransactionsRefused => format!("{detail}; its log names the reasons"),
         Kind::RedisUnsupported => format!("{detail}; its log names the callers"),
-        Kind::NotAtomic | Kind::TransactionsRefused => {
-            format!("{detail}; its log names the reasons")
-        }
         Kind::PoppedLists => format!(
             "{detail}; a failure can lose or double their elements, so give a job queue a strong rule"
         ),
@@ -339,7 +319,7 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::DiskFull | Kind::DiskLow | Kind::KeyNearLimit | Kind::OrdersDisplaced, _) => {
             "quorate usage"
         }
-        (Kind::CacheFull | Kind::CacheTombstones, _) => "quorate cache list",
+        (Kind::CacheFull, _) => "quorate cache list",
         (
             Kind::Slow | Kind::Memory | Kind::Overloaded | Kind::RequestsSlow | Kind::PoppedLists,
             _,
@@ -348,9 +328,7 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::Moving | Kind::MoveBlocked | Kind::MoveStuck | Kind::Changing, _) => {
             "quorate cluster transfers"
         }
-        (Kind::StrongUnavailable | Kind::StrongPending | Kind::KeptOnRing, _) => {
-            "quorate strong list"
-        }
+        (Kind::StrongPending | Kind::KeptOnRing, _) => "quorate strong list",
         (Kind::ShardUnavailable | Kind::ShardBehind | Kind::ShardStalled, _) => "quorate shards",
         (Kind::Staged, _) => "quorate cluster plan",
         (Kind::SiteAway | Kind::SiteProblem | Kind::SiteLags | Kind::SiteCleanup, _) => {

@@ -43,7 +43,7 @@ pub struct BackupRoster {
     /// The cluster's time, if the node knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<u64>,
-    /// Whether the backup must pause the writes of strong keys.
+    /// Whether the ring has strong keys, which members of release 0.7.0 may still write.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_strong_keys: bool,
     /// Whether one snapshot must have the rows of a shard.

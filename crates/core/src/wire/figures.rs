@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::Symptom;
 use super::shard_figures::ReplicaFigures;
-use crate::dynamo::eviction::CacheRefusal;
-use crate::dynamo::node_id::NodeId;
+use crate::dynamo::usage::CacheRefusal;
 
 /// A node's figures at one moment; counters since its start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,30 +74,23 @@ pub struct Figures {
     pub stopping: bool,
     /// The caches for which it refuses writes, by their prefix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[expect(clippy::zero_sized_map_values, reason = "`/figures` names the reason")]
     pub refusing: BTreeMap<String, CacheRefusal>,
     /// What it has observed to be wrong, and since when.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub symptoms: Option<Vec<Symptom>>,
-    /// Its part in the strong keys.
-    #[serde(skip_serializing_if = "TermFigures::is_empty")]
-    pub strong: TermFigures,
+    /// Its part in the moves of keys.
+    #[serde(skip_serializing_if = "MoveFigures::is_empty")]
+    pub strong: MoveFigures,
     /// Its part in the shard, if the cluster has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<ReplicaFigures>,
 }
 
-/// A node's part in the strong keys.
+/// A node's part in the moves of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TermFigures {
-    /// The partitions of which it is the holder.
-    pub held: u64,
-    /// How often it has taken a partition over from another holder.
-    pub takeovers: u64,
-    /// Its partitions for which it reaches no majority of owners.
-    pub without_majority: u64,
-    /// The other owners of those partitions that do not count.
-    pub silent: Vec<NodeId>,
+pub struct MoveFigures {
     /// What a pending change of the strong rules waits for.
     pub waiting_for: Vec<String>,
     /// How many keys had siblings when keys last became strong, as far as it has heard.
@@ -107,7 +99,7 @@ pub struct TermFigures {
     pub pulls: u64,
 }
 
-impl TermFigures {
+impl MoveFigures {
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -49,7 +49,6 @@ kinds! {
     SiteLags "site_lags",
     SiteCleanup "site_cleanup",
     NoMajority "no_majority",
-    StrongUnavailable "strong_unavailable",
     StrongPending "strong_pending",
     KeptOnRing "kept_on_ring",
     ShardUnavailable "shard_unavailable",
@@ -61,12 +60,10 @@ kinds! {
     Behind "behind",
     HintsNearLimit "hints_near_limit",
     CacheFull "cache_full",
-    CacheTombstones "cache_tombstones",
     OrdersDisplaced "orders_displaced",
     Overloaded "overloaded",
     RequestsFail "requests_fail",
     RequestsSlow "requests_slow",
-    WithoutHandover "without_handover",
     TombstonesKept "tombstones_kept",
     ReplicasDiffer "replicas_differ",
     Changing "changing",
@@ -74,9 +71,8 @@ kinds! {
     Staged "staged",
     LevelHeldBack "level_held_back",
     RedisUnsupported "redis_unsupported",
-    NotAtomic "not_atomic",
     TransactionsRefused "transactions_refused",
-    PoppedLists "popped_lists",
+PoppedLists "popped_lists",
     KeyNearLimit "key_near_limit",
     Logged "logged",
 }
@@ -149,7 +145,7 @@ pub struct ClusterVerdict {
     pub findings: Vec<Finding>,
     /// One line with the state and lag of the other sites, if this cluster is a site.
     pub sites: Option<String>,
-    /// One line with the strong rules and the takeovers, if there is such a rule.
+    /// One line with the strong rules, if there is such a rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strong: Option<String>,
 }

@@ -17,7 +17,7 @@ use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{Unfit, ValueType, Wanted};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::update::{DecideRequest, IntentStep, LockStep, RefusalKind, WriteRefusal};
+use crate::dynamo::update::{DecideRequest, RefusalKind, WriteRefusal};
 use crate::dynamo::version::{Clock, Reason};
 
 /// The answer of the home could not be read.
@@ -99,7 +99,6 @@ impl HomeCall {
                 let mut write = DecideRequest::new(it.op, clock, it.request.unwrap_or_default());
                 (write.terms.condition, write.takes_excerpt) = (it.condition, it.accepts_excerpt);
                 write.terms.restores = it.restores;
-                write.terms.lock = it.lock;
                 write.remember = it.remember.then_some(Reason::Keyed);
                 (it.key, Action::Decide(write.into()))
             }
@@ -131,7 +130,7 @@ impl HomeCall {
         } = Batch::decode(&self.operation).ok()?.ops.pop()?;
         let write = match action {
             Action::Read(wanted) => return Some((HomeRequest::Read(key, wanted), trace?)),
-            Action::Write(_) => return None,
+            Action::Write(_) | Action::Refused => return None,
             Action::Decide(write) => Arc::unwrap_or_clone(write),
         };
         let clock = Clock {
@@ -147,13 +146,6 @@ impl HomeCall {
             request: self.has_id.then_some(write.request),
             remember: write.remember.is_some(),
             accepts_excerpt: write.takes_excerpt,
-            // Of the calls of a transaction, only those that end an abandoned one leave their site.
-            lock: write.terms.lock.filter(|it| {
-                matches!(
-                    it.step,
-                    LockStep::Intent(IntentStep::Abort { .. } | IntentStep::End { .. })
-                )
-            }),
             restores: write.terms.restores,
             ignores_rules: self.ignores_rules,
             has_allowance: false,
@@ -201,7 +193,7 @@ impl From<Failure> for HomeAnswer {
                 Self::NoMajority(shortfall, applied, silent)
             }
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
-            Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
+            Failure::Overloaded => Self::Overloaded,
             Failure::Huge(of) => Self::Huge(of),
             Failure::NotServing
             | Failure::TimeUnknown

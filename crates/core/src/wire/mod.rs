@@ -26,7 +26,6 @@ pub mod site;
 pub mod site_status;
 pub mod split;
 pub mod state;
-pub mod strong;
 pub mod top;
 pub mod trace;
 pub mod transfer;

@@ -199,7 +199,7 @@ fn in_memory<T, E: std::fmt::Debug>(written: Result<T, E>) {
 }
 
 /// The bytes that are not read yet.
-pub(super) struct Unpacker<'a>(pub(super) &'a [u8]);
+pub(crate) struct Unpacker<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Unpacker<'a> {
     /// Reads a map. `field` gets each name, and reads or [skips](Self::skip) its value.
@@ -284,7 +284,7 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Begins a row, and returns the number of its parts.
-    pub(super) fn row(&mut self) -> Result<u32, Malformed> {
+    pub(crate) fn row(&mut self) -> Result<u32, Malformed> {
         read_array_len(&mut self.0).or(Err(Malformed))
     }
 
@@ -306,7 +306,7 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Reads any other value.
-    pub(super) fn value<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
+    pub(crate) fn value<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
         let mut input = rmp_serde::Deserializer::new(&mut self.0);
         input.set_max_depth(MAX_DEPTH);
         T::deserialize(&mut input).or(Err(Malformed))

@@ -74,6 +74,8 @@ pub enum Action {
     Write(Bytes),
     /// Apply a client's write.
     Decide(Arc<DecideRequest>),
+    /// A call of release 0.7.0 about a lock or a strong key. It is refused, as by a node that is too busy.
+    Refused,
 }
 
 /// The answer to a [`Batch`]: one result per operation, in order.

@@ -46,6 +46,3 @@ pub enum KeyPullReply {
     /// Rows with their numbers. There are none after the last piece.
     Piece(Vec<(u64, Bytes)>),
 }
-
-/// Asks a member for the names of its huge keys.
-pub const HUGE_KEYS_PATH: &str = "/peer/v1/huge/keys";

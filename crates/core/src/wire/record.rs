@@ -32,25 +32,6 @@ pub struct Record {
     pub state: Bytes,
     /// See [`stored_checksum`].
     pub checksum: u32,
-    /// See [`RecordHeader::is_first_hand`].
-    pub is_first_hand: bool,
-}
-
-/// What a node keeps beside a state, and never sends.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct RecordHeader {
-    pub own_writer: Option<WriterId>,
-    /// Whether the state came as a fenced write of its holder, and not by repair, a hint or a transfer.
-    pub is_first_hand: bool,
-}
-
-impl From<Option<WriterId>> for RecordHeader {
-    fn from(own_writer: Option<WriterId>) -> Self {
-        Self {
-            own_writer,
-            is_first_hand: false,
-        }
-    }
 }
 
 /// Why a record cannot be decoded. The store treats each case as damage, and repairs it.
@@ -71,18 +52,18 @@ pub enum RecordError {
 }
 
 /// The record of an encoded state.
-pub fn encode_record(state: &[u8], header: impl Into<RecordHeader>) -> Bytes {
+pub fn encode_record(state: &[u8], own_writer: Option<WriterId>) -> Bytes {
     let mut out = Vec::with_capacity(LONGEST_HEADER + state.len());
-    put_header(&mut out, header.into());
+    put_header(&mut out, own_writer);
     out.extend_from_slice(state);
     seal(out)
 }
 
 /// The record of a state, without a copy between the two encodings. The encoded state is the
 /// second result, a slice of the first.
-pub fn encode_state_record(state: &State, header: impl Into<RecordHeader>) -> (Bytes, Bytes) {
+pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Bytes, Bytes) {
     let mut out = Vec::with_capacity(LONGEST_HEADER + size_hint(state));
-    put_header(&mut out, header.into());
+    put_header(&mut out, own_writer);
     let header = out.len();
     append_state(&mut out, state);
     let record = seal(out);
@@ -94,13 +75,11 @@ pub fn encode_state_record(state: &State, header: impl Into<RecordHeader>) -> (B
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
     let (own_writer, state) = record_parts(&record)?;
     let checksum = stored_checksum(&record);
-    let is_first_hand = flags_of(&record) & FIRST_HAND > 0;
     record.advance(record.len() - state.len());
     Ok(Record {
         own_writer,
         state: record,
         checksum,
-        is_first_hand,
     })
 }
 
@@ -144,16 +123,15 @@ fn flags_of(record: &[u8]) -> u8 {
     record.get(CHECKED_FROM).copied().unwrap_or_default()
 }
 
-fn put_header(out: &mut Vec<u8>, header: RecordHeader) {
-    let hand = if header.is_first_hand { FIRST_HAND } else { 0 };
+fn put_header(out: &mut Vec<u8>, own_writer: Option<WriterId>) {
     out.put_u8(RECORD_VERSION);
     out.put_u32(0);
-    if let Some(writer) = header.own_writer {
-        out.put_u8(WITH_ACTOR | hand);
+    if let Some(writer) = own_writer {
+        out.put_u8(WITH_ACTOR);
         out.put_u64(writer.incarnation.0);
         out.put_u64(writer.ordinal);
     } else {
-        out.put_u8(WITHOUT_ACTOR | hand);
+        out.put_u8(WITHOUT_ACTOR);
     }
 }
 
@@ -276,7 +254,6 @@ mod tests {
                 own_writer,
                 state,
                 checksum,
-                is_first_hand: false,
             })
         );
     }

@@ -1,16 +1,12 @@
-//! The messages for removing keys in batches, which evictions and flushes do.
+//! The messages for removing keys in batches, as a flush does.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Where a node reports the keys for which it has writes that the caller lacks.
 pub const COMPARE_PATH: &str = "/peer/v1/removal/compare";
-/// Where a node tells when its clients have last used the keys with some hashes.
-pub const USES_PATH: &str = "/peer/v1/removal/uses";
-/// Takes a [`UsePage`](crate::dynamo::eviction::UsePage) from a node that stops.
+/// Takes a page of the last uses of cached keys from a node that stops.
 pub const KEEP_USES_PATH: &str = "/peer/v1/removal/keep-uses";
-/// Where a node reports its pools, as a list of [`PoolReport`](crate::dynamo::eviction::PoolReport).
-pub const CACHES_PATH: &str = "/peer/v1/caches";
 /// Where a node deletes the next keys of a flush.
 pub const FLUSH_PATH: &str = "/peer/v1/removal/flush";
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::export::KeyName;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::KeyTable;
-use crate::dynamo::ring::{CachedKeys, Ring, SCRIPTS_RECORD, Strength};
+use crate::dynamo::ring::{Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::watch::{LogPage, Notices, RoundCursor, RoundProgress};
 
 /// Takes a [`NoticeCall`](crate::dynamo::watch::NoticeCall), and answers with a [`LogAnswer`] at once.
@@ -114,11 +114,12 @@ pub struct FollowedCluster {
     pub id: String,
     /// The cluster's current time, which decides when values expire. `None` if the node does not know it.
     pub time_ms: Option<u64>,
-    /// The admin addresses of the members. Only the answer to a backup includes this field, `caches` and `rules`.
+    /// The admin addresses of the members. Only the answer to a backup includes this field and `rules`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub admins: Vec<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub caches: Option<CachedKeys>,
+    /// The prefixes that are in the table of rules only because they are caches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cache_prefixes: Vec<String>,
     /// See [`rules_digest`]. Release 0.7 omits this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<u32>,
@@ -142,14 +143,17 @@ pub fn rules_digest(ring: &Ring) -> u32 {
 }
 
 impl FollowedCluster {
-    /// Whether one of the asked keys is strong, or is about to be.
+    /// Whether one of the asked keys is strong by an operator's rule, or is about to be.
     pub fn is_strong(&self, key: &[u8]) -> bool {
         let span = (self.strengths.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()));
         let mut rules = self
             .key_table
             .iter()
             .flat_map(|it| [&it.wanted, &it.in_force]);
-        let has_rule = rules.any(|it| it.deciding(key).is_some_and(|it| it.1));
+        let has_rule = rules.any(|it| {
+            it.deciding(key)
+                .is_some_and(|it| it.1 && !self.cache_prefixes.iter().any(|cache| cache == it.0))
+        });
         (has_rule || span.is_some_and(|(_, it)| *it != Strength::Ordinary)) && key != SCRIPTS_RECORD
     }
 

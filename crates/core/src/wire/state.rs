@@ -11,7 +11,6 @@ mod usual;
 pub(super) use entries::{read_item, write_item};
 pub use excerpt::{decode_state_or_excerpt, decode_state_or_head, has_many_entries, is_excerpt};
 pub use ledger::{decode_stamp, may_have_intent};
-pub(super) use ledger::{stamp_in, stamp_out};
 
 use std::sync::LazyLock;
 

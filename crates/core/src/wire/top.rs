@@ -82,7 +82,6 @@ pub struct SlowRequest {
 #[serde(default)]
 pub struct SlowWaits {
     pub admission_us: u64,
-    pub lock_us: u64,
     pub deciding_owner_us: u64,
     pub replicas_us: u64,
     /// The node for which the request had its longest single wait.

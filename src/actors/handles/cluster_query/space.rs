@@ -1,4 +1,4 @@
-//! Reports the space that is used in the cluster, by the keys under a prefix and by the caches. Each member reports
+//! Reports the space that is used in the cluster by the keys under a prefix. Each member reports
 //! only the partitions whose writes it decides, so every key is counted once.
 
 use std::time::Duration;
@@ -9,13 +9,11 @@ use super::{Answers, ClusterQuery};
 use crate::actors::store::local_reader::LocalRecords;
 use crate::clock::monotonic;
 use crate::decision::weight_of_stored;
-use crate::dynamo::eviction::PoolReport;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::usage::{MAX_GROUPS, UsageQuery, UsageReport};
 use crate::storage::KeySource;
-use crate::wire::removal::CACHES_PATH;
 
 /// Where a node reports its usage.
 pub const USAGE_PATH: &str = "/peer/v1/usage";
@@ -28,13 +26,6 @@ const SCAN_TIME: Duration = Duration::from_secs(3);
 const CALL_TIME: Duration = Duration::from_millis(500);
 
 impl ClusterQuery {
-    /// Each member's part of each cache.
-    pub async fn caches(self) -> Answers<Vec<PoolReport>> {
-        let mut all = self.ask_others(CACHES_PATH, &()).await;
-        all.push((self.node.me(), Some(self.node.boards.caches().reports())));
-        all
-    }
-
     /// What this node's partitions hold, or a sample of them.
     pub async fn own_usage(self, query: UsageQuery) -> Result<UsageReport, Fault> {
         let (node, view) = (&self.node, self.node.view.load());
@@ -90,27 +81,6 @@ fn scan(
             .ok_or(Fault::Overloaded)?;
         report.partitions += 1;
     }
-    report.unscanned = partitions.len() as u64 - report.partitions;
     report.keep_largest(MAX_GROUPS);
     Ok(report)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::dynamo::eviction::CacheFigures;
-    use crate::testing::is_frozen;
-
-    #[test]
-    fn the_report_of_0_6_0_is_frozen() {
-        let report = PoolReport {
-            prefix: "a".into(),
-            figures: CacheFigures::default(),
-            refusal: None,
-        };
-        let bytes =
-            b"\x83\xa6prefix\xa1a\xa7figures\x84\xaapartitions\x00\xa4keys\x00\xa5bytes\x00\
-            \xaftombstone_bytes\x00\xa7refusal\xc0";
-        is_frozen(&report, bytes);
-    }
 }

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use super::PeerParts;
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::view::health::Attempt;
-use crate::actors::view::replica::ReplicaDecide;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::{InstallRing, View};
 use crate::actors::view::timely::timely;
@@ -19,7 +18,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, DecideReply, Done, KEYS_PATH, Op};
 use crate::wire::ring::{decode_ring, encode_ring};
-use crate::wire::strong::{RELAY_PATH, RelayCall};
 
 /// The timeout for fetching or pushing a ring during an operation.
 const RING_TIME: Duration = Duration::from_secs(1);
@@ -41,59 +39,6 @@ impl PeerParts {
                     "error.message" => %error);
                 vec![Err(Fault::from(&error)); batch.ops.len()]
             }
-        }
-    }
-
-    /// Has a node pass a write on to its holder. This is a call of its own, so that a holder that hangs delays no batch.
-    pub(super) async fn relay(
-        &self,
-        id: &NodeId,
-        to: NodeId,
-        asked: ReplicaDecide,
-    ) -> Result<DecideReply, Fault> {
-        let ReplicaDecide {
-            key,
-            write,
-            context,
-            ..
-        } = asked;
-        let left = context.deadline.saturating_duration_since(Instant::now());
-        let op = Op {
-            key,
-            set: context.set,
-            left,
-            trace: context.trace,
-            room: context.room,
-            has_allowance: context.has_allowance,
-            claimant: context.claimant,
-            action: Action::Decide(write),
-        };
-        let batch = Batch {
-            epoch: context.epoch,
-            ops: vec![op],
-            confirmed: Vec::new(),
-            ahead: false,
-        };
-        let call = RelayCall {
-            to,
-            batch: batch.encode().into(),
-            left_ms: left.as_millis().try_into().unwrap_or(u64::MAX),
-        };
-        let body = rmp_serde::to_vec_named(&call).or(Err(Fault::Unreachable))?;
-        let view = self.view.load();
-        let (address, via) = addressed(&view, id).map_err(|error| Fault::from(&error))?;
-        let answer =
-            (self.client).post_once(address, RELAY_PATH, body.into(), via, context.deadline);
-        let answer = answer.await.map_err(|error| Fault::from(&error))?;
-        let relayed: Result<Bytes, Fault> =
-            rmp_serde::from_slice(&answer).or(Err(Fault::Broken))?;
-        match reply_to(&batch, &relayed?)
-            .ok()
-            .and_then(|mut it| it.results.pop())
-        {
-            Some(Ok(Done::Decide(reply))) => Ok(reply),
-            Some(Err(fault)) => Err(fault),
-            Some(Ok(_)) | None => Err(Fault::Broken),
         }
     }
 
@@ -252,7 +197,7 @@ impl PeerParts {
 }
 
 fn may_repeat(op: &Op) -> bool {
-    !matches!(&op.action, Action::Decide(write) if !write.may_be_repeated())
+    !matches!(&op.action, Action::Decide(write) if !write.op.may_be_repeated())
 }
 
 /// Decodes a reply, which must have one result for each operation.

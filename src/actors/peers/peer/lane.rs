@@ -100,7 +100,7 @@ fn is_ordered(op: &Op) -> bool {
 /// Whether an operation must arrive after all earlier operations on its key. Whole states merge in any order.
 fn builds_on_earlier(op: &Op) -> bool {
     match &op.action {
-        Action::Read(_) => false,
+        Action::Read(_) | Action::Refused => false,
         Action::Write(state) => is_excerpt(state),
         Action::Decide(_) => true,
     }

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use crate::dynamo::record::{State, sync};
-use crate::dynamo::ring::OwnerSet;
 use crate::limits::MAX_BATCH_BYTES;
 use crate::wire::peer::{Action, Op};
-use crate::wire::state::decode_stamp;
 use crate::wire::state::{decode_state, encode_state, size_hint};
 
 /// The operations of a batch that is being filled.
@@ -62,7 +60,7 @@ impl BatchLoad {
                 && first.set == op.set
                 && first.claimant.or(op.claimant).is_none()
                 && first.has_allowance == op.has_allowance
-                && matches!(&first.action, Action::Write(own) if op.set != OwnerSet::Strong || is_same_term(own, new))
+                && matches!(&first.action, Action::Write(_))
         })?;
         let merged = match (self.merged.entry(place), &first.action) {
             (Entry::Occupied(merged), _) => merged.into_mut(),
@@ -84,9 +82,4 @@ impl BatchLoad {
         }
         self.ops
     }
-}
-
-/// Only fenced writes of one term share an acknowledgement. A state of a later term may lack the other one's write.
-fn is_same_term(a: &[u8], b: &[u8]) -> bool {
-    decode_stamp(a).term == decode_stamp(b).term
 }

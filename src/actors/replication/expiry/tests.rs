@@ -50,7 +50,7 @@ async fn two() -> [FakeNode; 2] {
 fn expiry(node: &FakeNode, other: &str, lead_ms: i64) -> Expiry {
     let context = node.context();
     context.boards.health().of(&id(other)).note_clock(lead_ms);
-    Expiry(context, None)
+    Expiry(context)
 }
 
 #[actix::test]
@@ -139,7 +139,7 @@ async fn one_clock_that_is_wrong_or_unknown_removes_nothing() {
     for behind in [-DAY, -1000 - SETTLE_MS.cast_signed()] {
         assert_eq!(expiry(&a, "b", behind).sweep().await, 0);
     }
-    assert_eq!(Expiry(a.context(), None).sweep().await, 0);
+    assert_eq!(Expiry(a.context()).sweep().await, 0);
     assert!(a.state(&key("k")).unwrap().is_live());
     assert_eq!(expiry(&a, "b", DAY).sweep().await, 1);
     drop(b);
@@ -194,7 +194,7 @@ async fn only_a_key_that_never_had_other_values_needs_no_grace() {
 async fn alone(node: FakeNode) -> (Expiry, FakeNode) {
     node.install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
         .await;
-    (Expiry(node.context(), None), node)
+    (Expiry(node.context()), node)
 }
 
 #[actix::test]

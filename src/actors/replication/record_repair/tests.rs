@@ -6,7 +6,6 @@ use super::*;
 use crate::actors::ring::ring_keeper::Flip;
 use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::config::LogLevel;
-use crate::dynamo::fixture::all_strong;
 use crate::logging::tests::Fixture;
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
@@ -17,16 +16,12 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Three owners of everything, of which those named serve.
 async fn three(serving: &[&str]) -> Vec<FakeNode> {
-    three_under(serving, |ring| ring).await
-}
-
-async fn three_under(serving: &[&str], rules: fn(Ring) -> Ring) -> Vec<FakeNode> {
     let sockets = NAMES.map(|_| socket());
     let at: Vec<(&str, &str)> = NAMES
         .into_iter()
         .zip(sockets.iter().map(|(_, address)| address.as_str()))
         .collect();
-    let ring = rules(ring_of(&at, &NAMES, None));
+    let ring = ring_of(&at, &NAMES, None);
     let mut nodes = Vec::new();
     for (name, (socket, _)) in NAMES.into_iter().zip(sockets) {
         let node = FakeNode::new(name);
@@ -148,15 +143,4 @@ async fn p11_what_is_damaged_in_the_middle_of_a_move_is_mended_from_owners_that_
     let mended = RecordRepair(nodes[0].context()).repair(&key("k")).await;
     assert!(matches!(mended, Ok(RepairOutcome::Repaired)));
     assert_eq!(nodes[0].state(&key("k")), Some(state(&[1])));
-}
-
-#[actix::test]
-async fn p20_a_strong_record_is_mended_only_from_owners_that_have_ended_its_term() {
-    let nodes = three_under(&["b", "c"], all_strong).await;
-    rot(&nodes[0], "k");
-    assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
-    let _repair = RecordRepair(nodes[0].context()).start();
-    until_mended(&nodes[0], 1).await;
-    let partition = key("k").hash().partition();
-    assert!(nodes[0].has_ended_terms(partition, [&nodes[1], &nodes[2]]));
 }

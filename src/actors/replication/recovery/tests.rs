@@ -309,17 +309,3 @@ async fn p4_what_a_restored_backup_may_have_flipped_stays_so_when_it_is_recovere
         assert_eq!(reads(&a.records, &a, "kept"), Ok(false), "it moves not");
     }
 }
-
-#[actix::test]
-async fn p20_a_wiped_node_has_the_other_owners_end_their_terms_before_it_pulls() {
-    let (b, c, mut ring) = two(false).await;
-    ring.epoch += 1;
-    let ring = crate::dynamo::fixture::all_strong(ring);
-    for node in [&b, &c] {
-        node.install(ring.clone()).await;
-    }
-    let a = wiped(&ring).await;
-    Recovery::new(a.context()).recover_all().await;
-    assert!(a.view.load().recovering().next().is_none());
-    assert!(Partition::all().all(|it| a.has_ended_terms(it, [&b, &c])));
-}

@@ -313,7 +313,7 @@ async fn owners_to_be_that_hold_nothing_yet_end_a_read_that_no_set_can_answer() 
         asked += 1;
         let refusal = match read.context.set {
             OwnerSet::Current => Fault::Flipped,
-            OwnerSet::Incoming | OwnerSet::Fallback(_) | OwnerSet::Strong => Fault::NotReady,
+            OwnerSet::Incoming | OwnerSet::Fallback(_) => Fault::NotReady,
         };
         answer.send(Err(refusal)).unwrap();
     }

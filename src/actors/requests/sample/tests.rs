@@ -131,12 +131,12 @@ fn the_waits_before_the_admission_count_for_the_rank_and_in_their_parts() {
     let mut node = SampleFixture::default();
     (0..TOP_ROWS).for_each(|_| node.send(0, Operation::Get, "k", 500));
     let request = SampledRequest {
-        earlier: [300, 400].map(Duration::from_micros),
+        earlier: Duration::from_micros(700),
         ..SampledRequest::new(Operation::Put, &"k".into(), &options())
     };
     (node.sample).ended(&request, Outcome::Done, Duration::from_micros(7), None);
     let slowest = node.report(1).slowest.remove(0);
     let waits = slowest.waits.unwrap();
-    let parts = [waits.admission_us, waits.lock_us, waits.replicas_us];
-    assert_eq!((slowest.took_us, parts), (707, [300, 400, 7]));
+    let parts = [waits.admission_us, waits.replicas_us];
+    assert_eq!((slowest.took_us, parts), (707, [700, 7]));
 }

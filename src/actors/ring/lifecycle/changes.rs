@@ -30,14 +30,11 @@ impl Handler<ProposeChange> for Lifecycle {
 
     fn handle(&mut self, wanted: ProposeChange, _ctx: &mut Context<Self>) -> Self::Result {
         let (node, ballots, dice) = (self.node.clone(), self.ballots.clone(), self.parts.dice);
-        let handovers = self.parts.handovers.clone();
         Box::pin(async move {
             let mut lost = Loss::NoMajority;
             for _attempt in 0..ATTEMPTS {
                 let ring = ring_at(&node.view, wanted.epoch)?;
-                lost = match propose(&node, ring, (&ballots, &handovers), wanted.change.clone())
-                    .await
-                {
+                lost = match propose(&node, ring, &ballots, wanted.change.clone()).await {
                     Ok(()) => return Ok(wanted.epoch + 1),
                     Err(outbid @ Loss::Outbid(_)) => outbid,
                     Err(Loss::WrongEpoch { current }) => {

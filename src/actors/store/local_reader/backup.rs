@@ -34,7 +34,6 @@ const NICE: i32 = 10;
 #[derive(Debug, Clone)]
 pub(super) struct Backups {
     holds: BackupHolds,
-    pauses: BackupHolds,
     permits: Arc<Semaphore>,
 }
 
@@ -42,7 +41,6 @@ impl Default for Backups {
     fn default() -> Self {
         Self {
             holds: BackupHolds::default(),
-            pauses: BackupHolds::default(),
             permits: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
         }
     }
@@ -83,11 +81,6 @@ impl LocalRecords {
     /// The holds of backups on this node.
     pub fn backup_holds(&self) -> &BackupHolds {
         &self.backups.holds
-    }
-
-    /// The pauses of strong writes on this node.
-    pub fn backup_pauses(&self) -> &BackupHolds {
-        &self.backups.pauses
     }
 
     /// This node's copies of some keys, for a round of a following backup.

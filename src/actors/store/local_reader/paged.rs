@@ -151,11 +151,4 @@ impl LocalRecords {
     ) -> Result<Vec<(u64, Bytes)>, Fault> {
         self.or_fault(self.engine.rows_from(generation, first, most))
     }
-
-    /// The key and the head of each huge record.
-    pub(crate) fn huge_heads(&self) -> Result<Vec<(Key, Box<SplitState>)>, Fault> {
-        let mut heads = self.or_fault(self.engine.paged_heads())?;
-        heads.retain(|(_, head)| head.is_huge());
-        Ok(heads)
-    }
 }

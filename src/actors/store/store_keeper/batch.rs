@@ -30,6 +30,7 @@ use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::confirm;
 use crate::dynamo::version::Reason;
 use crate::storage::{EngineError, HintTally, Mutation, Space, hint_bytes};
+use crate::wire::state::decode_stamp;
 use crate::wire::state::encode_state;
 
 /// A batch that is being built.
@@ -52,7 +53,7 @@ pub(super) struct GroupCommit<'a> {
     /// Whether this batch has a decision whose coordinator may give up during the sync. The store must then remember
     /// that request before a later decision overwrites its value.
     pub(super) is_barrier: bool,
-    /// Whether the batch touches a strong key. It is then synced, whatever the configured durability.
+    /// Whether the batch is synced whatever the configured durability.
     pub(super) must_sync: bool,
 }
 
@@ -107,13 +108,10 @@ impl<'a> GroupCommit<'a> {
     fn merge(&mut self, given: &ReceivedWrite) -> Result<PendingReply<()>, EngineError> {
         let write = &given.write;
         let admitted = match self.admit(&write.key, &write.context, View::admit_write) {
-            Err(Fault::NotReady)
-                if write.context.set != OwnerSet::Strong
-                    && self.view.holds_back_writes(write.key.hash().partition()) =>
-            {
+            Err(Fault::NotReady) if self.view.holds_back_writes(write.key.hash().partition()) => {
                 Ok(Destination::Hint(self.view.me.clone()))
             }
-            admitted => admitted.and_then(|place| self.check_fence(write).map(|()| place)),
+            admitted => admitted,
         };
         if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Write(given))? {
             return Ok(self.stage(prepared, &write.context).map(drop));
@@ -125,7 +123,12 @@ impl<'a> GroupCommit<'a> {
                 Err(Stop::Refuse(Fault::Behind))
                     if given.state().is_ok_and(|it| it.huge().is_some()) =>
                 {
-                    Ok(batch.behind_on_huge_key(write)?)
+                    batch
+                        .store
+                        .records
+                        .pulls()
+                        .note(&write.key, decode_stamp(&write.state));
+                    Err(Fault::Pulling.into())
                 }
                 merged => merged,
             }
@@ -162,11 +165,7 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
-        let gate = &self.store.boards.handovers().gate;
-        let admitted = admitted.and_then(|place| {
-            gate.admit(asked.context.set, &asked.write)?;
-            self.admit_in_site(&asked.key).map(|()| place)
-        });
+        let admitted = admitted.and_then(|place| self.admit_in_site(&asked.key).map(|()| place));
         self.decide_admitted(asked, admitted, remote)
     }
 
@@ -177,12 +176,6 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let (key, room) = (&asked.key, asked.context.room);
-        admitted = admitted.and_then(|place| {
-            self.check_term(asked)?;
-            self.store
-                .check_locks(key, &asked.write, self.now)
-                .map(|()| place)
-        });
         let is_record = matches!(admitted, Ok(Destination::Record));
         let decided =
             if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Decide(asked))? {
@@ -200,14 +193,7 @@ impl<'a> GroupCommit<'a> {
                     batch.decide_on(key, entry, &asked.write, remote, room)
                 })?
             };
-        Ok(decided.map(|mut reply| {
-            if let Some(call) = &asked.write.terms.lock {
-                let now = self.store.age(self.now);
-                self.store.locks.decided(key, call, &mut reply, now);
-                if !call.step.writes() {
-                    return reply;
-                }
-            }
+        Ok(decided.map(|reply| {
             self.note_for_sites(key, &reply);
             CrashPoint::Decided.pass();
             let DecideReply::Applied(applied) = reply else {

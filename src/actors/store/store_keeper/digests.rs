@@ -131,9 +131,6 @@ fn read_page(
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
             let digested = OpenRecord::decode(&encoded).map_or(DigestEntry::NOTHING, |record| {
                 records.next_expiry().note(partition, record.expiry_times());
-                if record.head().is_open() {
-                    records.open_keys().note(&key);
-                }
                 record.digest_entry(&key, &encoded)
             });
             page.marks.insert(key, digested);

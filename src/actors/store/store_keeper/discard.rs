@@ -164,7 +164,6 @@ impl Store {
             changes.push(counts.change());
             self.commit_synced(changes)?;
             self.counts = counts;
-            self.boards.caches().doubt(partition);
         }
         Ok(removed)
     }

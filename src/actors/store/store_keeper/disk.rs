@@ -6,7 +6,6 @@ use tokio::time::Instant;
 
 use super::StoreKeeper;
 use super::store::{Generations, Store};
-use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{
@@ -22,7 +21,6 @@ impl Store {
         if !self.outdated {
             return Ok(());
         }
-        self.end_terms();
         self.tree = Tree::default();
         // Rows of a copy that were not synced may be lost.
         self.generations = Generations::default();
@@ -33,7 +31,6 @@ impl Store {
         self.identity = identity;
         self.lease = OrdinalLease::resume(&*self.engine)?;
         self.counts = Counts::read(&*self.engine)?;
-        Partition::all().for_each(|it| self.boards.caches().doubt(it));
         let hints = HintTally::read(&*self.engine)?;
         self.note_hints(hints, Instant::now());
         (self.unsynced, self.outdated) = (false, false);
@@ -46,9 +43,6 @@ impl Store {
 impl StoreKeeper {
     /// Handles an engine error, and returns the fault for the caller. A full disk is not fatal.
     pub(super) fn failed(&mut self, error: &EngineError) -> Fault {
-        if !matches!(error, EngineError::Full) {
-            self.store.end_terms();
-        }
         match error {
             EngineError::Full => Fault::StorageFull,
             EngineError::Interrupted(why) => {

@@ -58,7 +58,6 @@ impl GroupCommit<'_> {
             else {
                 return Ok(None);
             };
-            batch.store.check_locks(key, &write, batch.now)?;
             let reply = batch.decide_on(key, entry, &write, false, None)?;
             batch.note_for_sites(key, &reply);
             Ok(if let DecideReply::Applied(applied) = reply {

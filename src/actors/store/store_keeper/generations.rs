@@ -9,7 +9,6 @@ use super::batch::GroupCommit;
 use super::outcome::PendingReply;
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
-use crate::actors::view::replica::ReplicaWrite;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::precedence;
@@ -18,7 +17,6 @@ use crate::storage::{
     Engine, EngineError, Mutation, Presence, RowShelf, Space, Sync, list_generation,
 };
 use crate::wire::split::SplitState;
-use crate::wire::state::decode_stamp;
 
 /// A sweep is followed by a compaction if it has removed this fraction of the store.
 const COMPACTED_FRACTION: u64 = 8;
@@ -102,26 +100,6 @@ impl Store {
 }
 
 impl GroupCommit<'_> {
-    /// Answers an excerpt of a huge key that the record lacks the base of.
-    ///
-    /// The coordinator of a fenced write first tries to send what is missing, and sends the head as a repair if that is
-    /// too much. Only then does this node pull.
-    pub(super) fn behind_on_huge_key(&self, write: &ReplicaWrite) -> Result<(), Fault> {
-        let (pulls, partition) = (self.store.records.pulls(), write.key.hash().partition());
-        if write.context.set != OwnerSet::Strong {
-            pulls.note(&write.key, decode_stamp(&write.state));
-            return Err(Fault::Pulling);
-        } else if !pulls.is_long(&write.key) {
-            return Err(Fault::Behind);
-        }
-        let ring = self.view.ring.as_ref().ok_or(Fault::NotOwner)?;
-        let is_filling = ring.placement(partition).is_gained_by(&self.view.me)
-            && !self.view.is_complete(partition);
-        (is_filling && pulls.owe(partition, ring.move_epoch()))
-            .then_some(())
-            .ok_or(Fault::Pulling)
-    }
-
     fn swap(&mut self, key: &Key, copy: SwapCopy) -> Result<PendingReply<()>, EngineError> {
         let admitted =
             self.view

@@ -151,7 +151,6 @@ impl StoreKeeper {
         let task = match op {
             StoreOpRef::Write(given) => LongTask::Merge(given.clone()),
             StoreOpRef::Decide(asked) => {
-                self.store.check_locks(&key, &asked.write, now).ok()?;
                 let parts = self
                     .store
                     .decider_parts(&view, now, &asked.write, is_remote);

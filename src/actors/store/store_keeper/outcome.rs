@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::actors::store::local_reader::LocalRecords;
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
 use crate::storage::EngineError;
 
@@ -30,16 +30,11 @@ pub(super) struct CommitNews {
     pub(super) watched: Vec<Bytes>,
     /// When the new values expire.
     pub(super) ends: Vec<(Partition, u64)>,
-    /// The keys that have an intent or a verdict.
-    pub(super) open: Vec<Key>,
 }
 
 impl CommitNews {
     pub(super) fn publish(self, records: &LocalRecords) {
         records.commits().publish(self.watched);
-        for key in &self.open {
-            records.open_keys().note(key);
-        }
         for (partition, end) in self.ends {
             records.next_expiry().note(partition, [end]);
         }

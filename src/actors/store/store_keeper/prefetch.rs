@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -23,10 +22,8 @@ use crate::actors::view::replica::ReplicaDecide;
 use crate::decision::{RecordEditor, rows_for_write};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
-use crate::dynamo::record::{Score, ValueType};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::RequestMemory;
-use crate::executor::score_of;
 use crate::threads::spawn_blocking;
 use crate::wire::split::SplitState;
 
@@ -57,69 +54,6 @@ fn rows_for(op: &StoreOp, split: &SplitState) -> Vec<u64> {
             excerpt.map_or_default(|it| split.rows_for(&it.names))
         }
         StoreOp::Decide(_) | StoreOp::Write(_) => Vec::new(),
-    }
-}
-
-/// The members of a sorted set that a short write names, each with the score that it may get. The pages of a paged set
-/// lie anywhere on the disk, unlike the ends of a list.
-struct RescoredMembers {
-    key: Key,
-    members: Vec<(Bytes, Option<Score>)>,
-    records: LocalRecords,
-}
-
-impl RescoredMembers {
-    fn of(op: StoreOpRef<'_>, records: &LocalRecords) -> Option<Box<Self>> {
-        let mut members = Vec::new();
-        match op {
-            StoreOpRef::Decide(asked) if !asked.write.is_long() => {
-                for command in asked.write.op.commands() {
-                    if let KeyCommand::Score(change) = command {
-                        members.extend(
-                            change
-                                .members
-                                .iter()
-                                .map(|(name, score)| (name.clone(), Some(*score))),
-                        );
-                    } else if let KeyCommand::Edit(edit) = command
-                        && edit.of == ValueType::SortedSet
-                    {
-                        members.extend(edit.steps.iter().map(|(name, _)| (name.clone(), None)));
-                    }
-                }
-            }
-            StoreOpRef::Write(given) if !given.has_many_entries() => {
-                let state = given.state().ok().filter(|it| it.huge().is_some())?;
-                state.entries.of(ValueType::SortedSet).first()?;
-                let names = state.entries.excerpt.iter().flat_map(|it| it.names.iter());
-                members.extend(names.map(|name| (name.clone(), score_of(state, name))));
-            }
-            StoreOpRef::Decide(_) | StoreOpRef::Write(_) => {}
-        }
-        members.first()?;
-        records.head(op.key()).filter(|it| it.is_huge())?;
-        let (key, records) = (op.key().clone(), records.without_damage_reports());
-        Some(Box::new(Self {
-            key,
-            members,
-            records,
-        }))
-    }
-
-    async fn fetch(self: Box<Self>) {
-        let Self {
-            key,
-            members,
-            records,
-        } = *self;
-        let fetched = records.in_pool(move |records| {
-            if let Ok(mut entry) = StagedRecord::load(records, &Destination::Record, &key, 0, None)
-            {
-                drop(entry.edit(records, &key, |it| it.fetch_pages(&members)));
-            }
-            Ok(())
-        });
-        let _its_commit_meets_any_fault_again = fetched.await;
     }
 }
 
@@ -182,15 +116,12 @@ impl StoreKeeper {
                 !is_cold && !matches!(set, OwnerSet::Fallback(_)) && records.has_rows_on_disk(key);
             large_keys.extend(is_large.then(|| key.clone()));
             if is_cold || is_large {
-                let pages = is_large.then(|| RescoredMembers::of(op, records)).flatten();
                 let (rehearsal, op) = (self.rehearsal(op), StoreOpRef::cloned(op));
                 let records = &self.store.records;
                 let read = records.prefetch(key.clone(), set, move |split| rows_for(&op, split));
                 reads.push(async move {
-                    match (read.await, rehearsal, pages) {
-                        (Ok(true), Some(rehearsal), _) => rehearsal.run().await,
-                        (Ok(true), None, Some(pages)) => pages.fetch().await,
-                        _ => {}
+                    if let (Ok(true), Some(rehearsal)) = (read.await, rehearsal) {
+                        rehearsal.run().await;
                     }
                 });
             }

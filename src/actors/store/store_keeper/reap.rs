@@ -6,9 +6,6 @@ use bytes::Bytes;
 use super::StoreKeeper;
 use super::digests::DigestUpdate;
 use super::store::{Destination, Store};
-use crate::actors::view::cache_board::CacheChange;
-use crate::actors::view::ring_view::View;
-use crate::dynamo::eviction::KeyWeight;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
@@ -22,10 +19,9 @@ use crate::wire::state::encode_state;
 pub struct Reap(pub Vec<(Key, Bytes)>);
 
 impl Store {
-    fn reap(&mut self, view: &View, records: Vec<(Key, Bytes)>) -> Result<u64, EngineError> {
+    fn reap(&mut self, records: Vec<(Key, Bytes)>) -> Result<u64, EngineError> {
         let (mut gone, mut counts) = (0, self.counts);
         let (mut changes, mut digests) = (Vec::new(), Vec::new());
-        let mut cached = Vec::new();
         for (key, state) in records {
             let held = self.load(&Destination::Record, &key)?;
             let absent = held.was == Presence::Absent && !held.record.damaged;
@@ -34,10 +30,6 @@ impl Store {
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);
                 digests.push(DigestUpdate::of(&key, &held, DigestEntry::NOTHING));
-                cached.extend(held.cache_change(view, &key).map(|change| CacheChange {
-                    weights: [held.weighed, KeyWeight::Absent],
-                    ..change
-                }));
                 // A copy that began before the delete would bring the key back.
                 self.generations.drop_copies(|copied| *copied == key);
                 changes.push(Mutation::Remove(key.hash().partition(), key));
@@ -45,10 +37,8 @@ impl Store {
         }
         if !changes.is_empty() {
             changes.push(counts.change());
-            self.boards.caches().announce_changes(&cached);
             self.commit_synced(changes)?;
             self.counts = counts;
-            self.boards.caches().note_changes(&cached);
             for digest in digests {
                 digest.apply(&mut self.tree);
             }
@@ -62,7 +52,7 @@ impl Handler<Reap> for StoreKeeper {
 
     fn handle(&mut self, Reap(records): Reap, _: &mut Context<Self>) -> Self::Result {
         self.finish_pending()?;
-        let reaped = self.store.reap(&self.view.load(), records);
+        let reaped = self.store.reap(records);
         reaped.map_err(|error| self.failed(&error))
     }
 }

@@ -11,7 +11,6 @@ use crate::decision::{RecordEditor, digest_entry};
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
-use crate::dynamo::ring::OwnerSet;
 use crate::wire::state::{
     StateError, decode_canonical, decode_state_or_excerpt, has_many_entries, is_excerpt,
 };
@@ -75,11 +74,7 @@ impl ReceivedWrite {
     ) -> Result<(), Fault> {
         let (state, digested) = self.decoded().as_ref().or(Err(Fault::Unreachable))?;
         let since = view.strong_since(&self.write.key);
-        if self.write.context.set == OwnerSet::Strong {
-            editor.accept(state, since)?;
-        } else {
-            editor.merge_since(state, since)?;
-        }
+        editor.merge_since(state, since)?;
         if let Some(digested) = digested {
             editor
                 .record

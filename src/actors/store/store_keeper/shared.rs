@@ -38,9 +38,8 @@ impl GroupCommit<'_> {
 
     /// Notes a decision before its commit, since other replicas may acknowledge it during the sync.
     pub(super) fn note_for_sites(&self, key: &Key, reply: &DecideReply) {
-        // The holder of a strong key may also change its record when it refuses a write.
         if let Some(linking) = self.view.linking()
-            && (matches!(reply, DecideReply::Applied(_)) || self.view.is_strong(key))
+            && matches!(reply, DecideReply::Applied(_))
         {
             self.note_bases(linking, key);
             self.store.records.sites().note(linking, key);

@@ -6,10 +6,7 @@ use super::known_digests::KnownDigests;
 use super::outcome::Stop;
 use super::store::{Destination, Store};
 use crate::actors::store::local_reader::{LocalRecords, Stored};
-use crate::actors::view::cache_board::{CacheChange, rule_of};
-use crate::actors::view::ring_view::View;
 use crate::decision::{OpenRecord, RecordEditor};
-use crate::dynamo::eviction::KeyWeight;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
@@ -23,8 +20,6 @@ pub(super) struct StagedRecord {
     pub(super) record: OpenRecord,
     /// Its presence before the batch.
     pub(super) was: Presence,
-    /// The record's weight in its cache before the batch.
-    pub(super) weighed: KeyWeight,
     /// Its entry in the digests before the batch.
     pub(super) digested: DigestEntry,
     /// Whether it could not be read, so that this entry is not known.
@@ -87,9 +82,7 @@ impl StagedRecord {
         if entry.record.has_rows() && records.damage().is_closed(key) {
             (entry.record.damaged, entry.was_damaged) = (true, true);
         }
-        entry.record.is_first_hand = stored.is_first_hand;
         entry.was = presence_of_open(&entry.record);
-        entry.weighed = entry.record.weight(key.as_bytes());
         let (has_value, own_writer) = (entry.was == Presence::Live, stored.own_writer);
         entry.digested = match known.and_then(|it| it.of(key, stored.checksum)) {
             Some(digest) => DigestEntry { digest, has_value },
@@ -163,17 +156,6 @@ impl StagedRecord {
             }
         });
         (presence_of_open(&self.record), digested)
-    }
-
-    /// How the commit of this record changes its cache; `None` if the key is under no cache rule.
-    pub(super) fn cache_change<'a>(&self, view: &'a View, key: &Key) -> Option<CacheChange<'a>> {
-        let rule = rule_of(view, key)?;
-        Some(CacheChange {
-            rule,
-            key: key.clone(),
-            weights: [self.weighed, self.record.weight(key.as_bytes())],
-            entry: self.record.evictable(key.as_bytes(), rule.only_expiring),
-        })
     }
 
     /// Replaces a damaged record by the state of the other owners.

@@ -11,15 +11,12 @@ use super::known_digests::KnownDigests;
 use super::scripts::ScriptTime;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::boards::NodeBoards;
-use crate::actors::view::deferred::Reply;
 use crate::clock::monotonic;
 use crate::dynamo::health::LeastDelay;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::{Incarnation, NodeId};
-use crate::dynamo::quorum::Fault;
-use crate::dynamo::transaction::LockTable;
-use crate::dynamo::update::{DecideRequest, RequestMemory, is_amnesia};
+use crate::dynamo::update::{RequestMemory, is_amnesia};
 use crate::dynamo::version::{Context, WriterId};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
@@ -42,7 +39,6 @@ pub(super) struct Store {
     /// The size limit of all hints, in bytes.
     pub(super) hint_limit: u64,
     pub(super) requests: RequestMemory,
-    pub(super) locks: LockTable<Reply<bool>>,
     pub(super) started: Instant,
     pub(super) boards: NodeBoards,
     /// Whether records or hints have changed since the boot number last rose.
@@ -140,16 +136,6 @@ impl Store {
     /// The time from the store's start to a moment.
     pub(super) fn age(&self, at: Instant) -> Duration {
         at.saturating_duration_since(self.started)
-    }
-
-    /// Checks that the locks of transactions allow a decision.
-    pub(super) fn check_locks(
-        &mut self,
-        key: &Key,
-        write: &DecideRequest,
-        now: Instant,
-    ) -> Result<(), Fault> {
-        (self.locks).admit(key, write, || now.saturating_duration_since(self.started))
     }
 
     /// Commits changes of records with the configured durability.

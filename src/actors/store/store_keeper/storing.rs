@@ -4,21 +4,18 @@
 use super::batch::GroupCommit;
 use super::digests::DigestUpdate;
 use super::outcome::{CommitNews, Committed};
-use crate::actors::view::cache_board::CacheChange;
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::key::Partition;
 use crate::storage::{Counts, EngineError, Mutation, Space};
 
 /// The record changes of a batch.
-struct RecordChanges<'v> {
+struct RecordChanges {
     changes: Vec<Mutation>,
     digests: Vec<DigestUpdate>,
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
-    open: Vec<Key>,
-    cached: Vec<CacheChange<'v>>,
 }
 
 impl GroupCommit<'_> {
@@ -43,7 +40,6 @@ impl GroupCommit<'_> {
         let meta = std::mem::take(&mut self.meta);
         let view = self.view.clone();
         let records = self.records(&view)?;
-        self.store.boards.caches().announce_changes(&records.cached);
         let hints = self.hints();
         let (tally, now) = (std::mem::take(&mut self.tally), self.now);
         self.store.has_written |= !records.changes.is_empty() || !hints.is_empty();
@@ -53,7 +49,6 @@ impl GroupCommit<'_> {
         let mut news = Some(CommitNews {
             watched: self.store.records.commits().keys_of(&changes),
             ends: records.ends,
-            open: records.open,
         });
         let is_apart = may_be_apart && !changes.is_empty() && !synced;
         let committed = match (changes.is_empty(), synced) {
@@ -81,7 +76,6 @@ impl GroupCommit<'_> {
         let committed = match committed {
             Ok(()) => {
                 self.store.counts = records.counts;
-                self.store.boards.caches().note_changes(&records.cached);
                 for digest in records.digests {
                     digest.apply(&mut self.store.tree);
                 }
@@ -103,14 +97,12 @@ impl GroupCommit<'_> {
         Ok((committed?, news))
     }
 
-    fn records<'v>(&mut self, view: &'v View) -> Result<RecordChanges<'v>, EngineError> {
+    fn records(&mut self, view: &View) -> Result<RecordChanges, EngineError> {
         let mut out = RecordChanges {
             changes: Vec::with_capacity(self.entries.len() + 1),
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
             ends: Vec::new(),
-            open: Vec::new(),
-            cached: Vec::new(),
         };
         let entries = std::mem::take(&mut self.entries).into_iter();
         for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
@@ -127,11 +119,7 @@ impl GroupCommit<'_> {
                 .note_write(&key, entry.record.split());
             let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
             out.counts.shift(entry.was, is);
-            out.cached.extend(entry.cache_change(view, &key));
             out.digests.push(DigestUpdate::of(&key, &entry, new));
-            if entry.record.head().is_open() {
-                out.open.push(key);
-            }
         }
         if out.counts != self.store.counts {
             out.changes.push(out.counts.change());

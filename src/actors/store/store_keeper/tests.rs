@@ -11,7 +11,6 @@ mod hints;
 mod long;
 mod order;
 mod retries;
-mod terms;
 mod unconfirmed;
 mod waits;
 mod watched;

@@ -12,7 +12,6 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::update::LockStep;
 use crate::storage::{EngineError, Mutation};
 use crate::wire::peer::{Done, request_size};
 use crate::wire::state::size_hint;
@@ -79,12 +78,7 @@ impl Work {
                 (None, &[])
             }
         };
-        // A lease must not run out behind a long write of its own transaction.
-        let all = alone.into_iter().chain(batch.iter().map(StoreOp::as_ref));
-        all.filter(|op| match op {
-            StoreOpRef::Decide(it) => !it.write.lock_step().is_some_and(LockStep::is_about_lease),
-            StoreOpRef::Write(_) => true,
-        })
+        alone.into_iter().chain(batch.iter().map(StoreOp::as_ref))
     }
 
     /// Its approximate size in the engine's batch.

@@ -39,21 +39,6 @@ impl GroupCommit<'_> {
             parts.with_decider(&mut store.requests, room, |it| it.decide(editor, write))
         });
         store.scripts.note(parts.script_time);
-        if let (Some(call), Err(Stop::Refuse(Fault::Fenced))) = (&write.terms.strong, &reply) {
-            // A restored record may be of a term that all owners have forgotten. A higher one is taken then.
-            let states = call.compared.iter().chain([entry.record.head()]);
-            let term = states.map(|it| it.stamp().term).max();
-            let met = term
-                .map(|it| (key.hash().partition(), it))
-                .into_iter()
-                .collect();
-            store.boards.terms().note_begun(&met, call.term.era);
-        }
-        if let (Some(head), Err(Stop::Refuse(Fault::Behind))) = (write.brought(), &reply)
-            && head.huge().is_some()
-        {
-            store.records.pulls().note(key, head.stamp());
-        }
         if entry.record.own_writer == Some(parts.next_writer) {
             store.lease.take();
         }

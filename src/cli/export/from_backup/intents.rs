@@ -16,9 +16,9 @@ use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::executor::CommandExecutor;
+use crate::executor::former::decode_effects;
 use crate::wire::record::decode_record;
 use crate::wire::state::may_have_intent;
-use crate::wire::strong::decode_effects;
 
 /// No node has this writer.
 const WRITER: WriterId = WriterId {
@@ -98,7 +98,7 @@ pub(super) fn committed_effects(
 ) -> Result<Option<(Vec<KeyCommand>, u64)>, Fault> {
     let intent = state.intent().filter(|it| committed.contains(&it.id));
     intent
-        .map(|it| Ok((decode_effects(&it.effects).or(Err(Fault::Damaged))?, it.at)))
+        .map(|it| Ok((decode_effects(&it.effects).ok_or(Fault::Damaged)?, it.at)))
         .transpose()
 }
 

@@ -25,7 +25,6 @@ use crate::wire::backup::{BACKUP_START, BackupBlock, BackupHead, BackupTotals};
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::ring::encode_ring;
 use crate::wire::split::SplitState;
-use crate::wire::strong::encode_effects;
 
 const MEMBERS: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
@@ -213,6 +212,11 @@ async fn p21_an_intent_is_applied_if_the_highest_state_of_its_anchor_has_the_ver
             "{data}"
         );
     }
+}
+
+/// The effects of a transaction, as 0.7.0 has stored them in an intent.
+fn encode_effects(effects: &[KeyCommand]) -> Bytes {
+    rmp_serde::to_vec(&(effects,)).unwrap().into()
 }
 
 /// The items of a huge set with these members, under a stamp with the same number.

@@ -5,7 +5,7 @@ use std::io;
 use super::{RedisSource, SourceKey};
 use crate::cli::import::parts::KeyRoom;
 use crate::client::redis::RedisValue;
-use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
+use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, REDIS_BUFFER_BYTES, VALUE_BYTES};
 
 const NEEDS_RULE: &str =
     "a key over 8 MiB or 100000 entries is copied only to a prefix of `quorate strong set`";
@@ -46,8 +46,12 @@ impl RedisSource {
         let length = self.call(&[b"STRLEN", name]).await?;
         let is_string = exceeds(&length, 0);
         Ok(if is_string {
-            let reason = || format!("strings over {} MiB", room.string_bytes >> 20);
-            exceeds(&length, room.string_bytes).then(reason)
+            let most = if room.takes_parts {
+                room.string_bytes
+            } else {
+                VALUE_BYTES
+            };
+            exceeds(&length, most).then(|| format!("strings over {} MiB", most >> 20))
         } else {
             (!room.takes_parts).then_some(reason)
         })
@@ -59,13 +63,24 @@ impl RedisSource {
         self.leave_out(reason, &key.name);
     }
 
-    /// Counts a key that has reached at least half of Quorate's size limit for its type.
-    pub(super) fn near_limit(&self, key: &SourceKey) {
-        let (kind, limits) = key.limits();
-        self.tally.send_modify(|tally| {
-            let near = (tally.near_limits).entry(format!("{kind} may have {limits}"));
-            near.or_default().add(&key.name, self.selected);
-        });
+    /// Counts the strings that no key can hold, and those that have half of that length or more.
+    pub(super) async fn measure_long_strings(&mut self) -> io::Result<()> {
+        let mut keys = std::mem::take(&mut self.too_large);
+        keys.retain(|key| key.of.is_none());
+        let lengths = keys.iter().map(|key| vec![&b"STRLEN"[..], &key.name]);
+        let megabytes = REDIS_BUFFER_BYTES >> 20;
+        for (key, length) in keys.iter().zip(self.each(lengths).await?) {
+            if exceeds(&length, REDIS_BUFFER_BYTES) {
+                self.leave_out(format!("strings over {megabytes} MiB"), &key.name);
+            } else if exceeds(&length, REDIS_BUFFER_BYTES / 2 - 1) {
+                self.tally.send_modify(|tally| {
+                    let near =
+                        (tally.near_limits).entry(format!("strings may have {megabytes} MiB"));
+                    near.or_default().add(&key.name, self.selected);
+                });
+            }
+        }
+        Ok(())
     }
 
     /// A string may have 512 MiB, so it is measured before it is read.
@@ -81,11 +96,9 @@ impl RedisSource {
         for (key, length) in strings.into_iter().zip(lengths) {
             if exceeds(&length, VALUE_BYTES) {
                 self.too_large(&key);
-                continue;
-            } else if exceeds(&length, VALUE_BYTES / 2 - 1) {
-                self.near_limit(&key);
+            } else {
+                kept.push(key);
             }
-            kept.push(key);
         }
         Ok(kept)
     }

@@ -10,18 +10,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::losses::CountedKeys;
-use super::{RedisSource, RedisTally, SourceKey, in_time, string};
+use super::{RedisSource, RedisTally, in_time, string};
 use crate::cli::import::redis_access::RedisAccess;
 use crate::client::redis::RedisValue;
-use crate::dynamo::record::ValueType;
-use crate::limits::ENTRIES_MAX;
 use crate::terminal::printable;
 
 /// All databases share these keys and this time equally.
 const SAMPLE: (u64, Duration) = (10_000, Duration::from_secs(10));
-
-/// A value that takes less memory in Redis is within every limit, and is not read.
-const SMALL_BYTES: i64 = 128 * 1024;
 
 /// What a Redis has told.
 pub(in crate::cli) struct RedisSurvey {
@@ -42,11 +37,10 @@ pub(in crate::cli) struct RedisSurvey {
     pub(in crate::cli) notes: Vec<&'static str>,
 }
 
-/// Sends only commands that read. `see` gets the database, the name and the type of each key of the sample.
+/// Sends only commands that read.
 pub(in crate::cli) async fn survey(
     access: &RedisAccess,
     reads_all: bool,
-    mut see: impl FnMut(u8, &[u8], Option<ValueType>),
 ) -> io::Result<RedisSurvey> {
     let (counting, tally) = watch::channel(RedisTally::default());
     let mut source = RedisSource::open(access, counting).await?;
@@ -65,14 +59,8 @@ pub(in crate::cli) async fn survey(
         let until = Instant::now() + SAMPLE.1 / shares;
         let is_late = || !reads_all && Instant::now() >= until;
         loop {
-            let (next, keys) = source.next_keys(database).await?;
-            for key in &keys {
-                see(database, &key.name, key.of);
-            }
-            source.measure(keys, is_late).await?;
-            for key in std::mem::take(&mut source.too_large) {
-                source.skip_too_large(&key, key.excess());
-            }
+            let (next, _fitting) = source.next_keys(database).await?;
+            source.measure_long_strings().await?;
             source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {
                 break;
@@ -134,45 +122,4 @@ fn strings(answer: RedisValue) -> Vec<Bytes> {
         return Vec::new();
     };
     items.into_iter().flat_map(string).collect()
-}
-
-impl RedisSource {
-    /// Counts the hashes and sets that exceed a size limit, or have reached at least half of it. Redis
-    /// reports the number of entries at once, but measuring the bytes requires reading the entries. A
-    /// key that cannot be read in the remaining time does not count as seen.
-    async fn measure(
-        &mut self,
-        mut keys: Vec<SourceKey>,
-        is_late: impl Fn() -> bool,
-    ) -> io::Result<()> {
-        keys.retain(|key| key.of.is_some());
-        let usage = keys
-            .iter()
-            .map(|key| vec![&b"MEMORY"[..], b"USAGE", &key.name]);
-        let sizes = self.each(usage).await?;
-        let counts = self.each(keys.iter().map(SourceKey::count_entries)).await?;
-        for ((key, size), count) in keys.iter().zip(sizes).zip(counts) {
-            let exceeds =
-                |most| matches!(count, RedisValue::Integer(n) if n.unsigned_abs() > most as u64);
-            if exceeds(ENTRIES_MAX) {
-                self.too_large(key);
-                continue;
-            }
-            let mut value = None;
-            if !matches!(size, RedisValue::Integer(..SMALL_BYTES)) {
-                if is_late() {
-                    self.tally.send_modify(|tally| tally.seen -= 1);
-                } else {
-                    let first = self.call(&key.read_from(b"0")).await?;
-                    value = self.value(key, first).await?;
-                }
-            }
-            if value.as_ref().is_some_and(|it| !it.fits()) {
-                self.too_large(key);
-            } else if exceeds(ENTRIES_MAX / 2 - 1) || value.is_some_and(|it| !it.fits_times(2)) {
-                self.near_limit(key);
-            }
-        }
-        Ok(())
-    }
 }

@@ -6,14 +6,13 @@ use actix_web::HttpResponse;
 use serde_json::json;
 
 use super::plan::{mark_dry_run, next_ring};
-use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::requests::request::Applied;
 use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::ring::{Change, Ring};
+use crate::http::admin_api::api::AdminApi;
 use crate::http::admin_api::api::{ActingOperator, Answer, Api};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
-use crate::text::printable;
 use crate::verdict::change_event;
 use crate::wire::events::ClusterEvent;
 
@@ -111,10 +110,9 @@ pub(in crate::http::admin_api) async fn propose_as(
     let Some(wanted) = next_ring(&ring, &change)? else {
         return Ok((ring, false));
     };
-    if let Some(why) = api.refusal_for_shard(&ring, &wanted) {
+    if let Some(why) = AdminApi::refusal_for_shard(&ring, &wanted) {
         return Err(Code::ChangeRefused.about(why));
     }
-    keep_huge_keys(api, &ring, &wanted).await?;
     // The act must precede its effects, which other members may record before the proposal has ended.
     let began = api.node.boards.time().estimate();
     let proposed = api.node.propose(ring.epoch, change).await?;
@@ -150,25 +148,4 @@ pub(in crate::http::admin_api) async fn propose_as(
 pub(super) fn ring_changed(epoch: u64) -> ApiError {
     let message = format!("The ring has changed to epoch {epoch}: review the plan again");
     Code::RingChanged.saying(message)
-}
-
-/// Refuses a ring under which a huge key would be ordinary or shared, since such keys are merged and sent whole.
-async fn keep_huge_keys(api: &Api, ring: &Ring, next: &Ring) -> Result<(), ApiError> {
-    let (old, new) = (&ring.membership, &next.membership);
-    if !ring.has_strong_rules()
-        || (&old.strong, &old.caches, &old.linking) == (&new.strong, &new.caches, &new.linking)
-    {
-        return Ok(());
-    }
-    let huge = api.node.survey(ClusterQuery::huge_keys).await?;
-    let mut blocking = huge
-        .iter()
-        .filter(|key| ring.lets_grow(key) && !next.lets_grow(key));
-    blocking.next().map_or(Ok(()), |key| {
-        Err(Code::ChangeRefused.about(format!(
-            "the key {} has more than 100 000 entries or 8 MiB, so it must stay strong and in one site. Shorten or delete each such \
-             key under this prefix, and repeat the command",
-            printable(&String::from_utf8_lossy(key))
-        )))
-    })
 }

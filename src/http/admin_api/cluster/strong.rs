@@ -16,6 +16,7 @@ use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::ring::{
     Change, DEFAULT_PREFIX, KeyChange, KeyTable, Ring, SCRIPTS_RECORD, Strength,
 };
+use crate::http::admin_api::api::AdminApi;
 use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
 use crate::http::admin_api::status::extend;
 use crate::http::answer::line;
@@ -27,18 +28,12 @@ pub(super) async fn list(api: Api) -> Answer {
     let ring = api.ring()?;
     let answers = api.node.surveyed_figures().await?;
     let mut waiting_for = awaited(&ring, &answers);
-    if api.node.boards.has_shard() && !ring.has_shard() {
+    if !ring.has_shard() {
         waiting_for.push("all members to be upgraded (see quorate status)".to_owned());
     }
     let figures = || answers.iter().filter_map(|it| Some(&it.1.as_ref()?.strong));
-    let (mut rules, table) = (
-        StrongPrefix::all(&ring),
-        api.node.boards.has_shard().then(|| ring.key_table()),
-    );
-    if let (Some(table), Err(at)) = (
-        table,
-        rules.binary_search_by_key(&DEFAULT_PREFIX, |it| &it.prefix),
-    ) {
+    let (mut rules, table) = (StrongPrefix::all(&ring), ring.key_table());
+    if let Err(at) = rules.binary_search_by_key(&DEFAULT_PREFIX, |it| &it.prefix) {
         let (prefix, state) = (
             DEFAULT_PREFIX.to_owned(),
             table.strength_of_rule(DEFAULT_PREFIX),
@@ -46,23 +41,14 @@ pub(super) async fn list(api: Api) -> Answer {
         rules.insert(at, StrongPrefix { prefix, state });
     }
     let rules = rules.into_iter().map(|it| {
-        let mut caches = caches_within(&ring, &it.prefix);
-        // The keys of a cache stay on the shard.
-        caches.retain(|_| table.is_none());
-        json!({"prefix": it.prefix, "state": it.state, "caches": caches})
+        json!({"prefix": it.prefix, "state": it.state, "caches": caches_within(&ring, &it.prefix)})
     });
-    let mut shown = json!({
-        "epoch": ring.epoch,
-        "rules": rules.collect::<Vec<_>>(),
+    let shown = json!({ "stage": table.stage, "epoch": ring.epoch, "rules": rules.collect::<Vec<_>>(),
         "pending": !waiting_for.is_empty(),
         "waiting_for": waiting_for,
         "keys_with_siblings": figures().map(|it| it.keys_with_siblings).max(),
-        "takeovers": figures().map(|it| it.takeovers).sum::<u64>(),
         "silent": answered(&answers, false),
     });
-    if api.node.boards.has_shard() {
-        extend(&mut shown, json!({"stage": ring.key_table().stage}));
-    }
     Ok(line(&shown))
 }
 
@@ -120,32 +106,22 @@ pub(super) async fn change(
         return Err(Code::FieldInvalid.about(why));
     }
     let ring = api.ring()?;
-    let table = api.node.boards.has_shard().then(|| ring.key_table());
-    let change = match table {
-        Some(table) => Change::Keys(table.change_for(prefix, !wanted.remove)),
-        None if wanted.remove => Change::Unstrong(prefix.clone()),
-        None => Change::Strong(prefix.clone()),
-    };
+    let change = Change::Keys(ring.key_table().change_for(prefix, !wanted.remove));
     if !wanted.dry_run {
         let (ring, changed) = propose_on_latest(&api, &by, &change).await?;
         return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
     }
     let next = next_ring(&ring, &change)?;
     let after = next.as_ref().unwrap_or(&ring);
-    if let Some(why) = api.refusal_for_shard(&ring, after) {
+    if let Some(why) = AdminApi::refusal_for_shard(&ring, after) {
         return Err(Code::ChangeRefused.about(why));
     }
-    let table = table.map(|_| after.key_table());
-    let strength = |key: &[u8]| table.map_or_else(|| after.strength(key), |it| it.strength(key));
-    let rule = table.map_or_else(
-        || after.strong_rule_of(prefix.as_bytes()),
-        |it| {
-            it.wanted
-                .deciding(prefix.as_bytes())
-                .filter(|it| it.1)
-                .map(|it| it.0)
-        },
-    );
+    let table = after.key_table();
+    let rule = table
+        .wanted
+        .deciding(prefix.as_bytes())
+        .filter(|it| it.1)
+        .map(|it| it.0);
     let mut queues = BTreeSet::new();
     if wanted.remove {
         let reports = api.node.all_tops(&peers, &ring).await.into_iter();
@@ -153,14 +129,14 @@ pub(super) async fn change(
             .filter_map(|it| it.1)
             .flat_map(|it| it.queues)
             .map(|it| it.key);
-        queues.extend(busy.filter(|key| strength(key) == Strength::Ending));
+        queues.extend(busy.filter(|key| table.strength(key) == Strength::Ending));
     }
     let mut caches = caches_within(&ring, prefix);
-    caches.retain(|it| table.is_none() || it == prefix);
+    caches.retain(|it| it == prefix);
     let mut shown = json!({
         "epoch": ring.epoch,
         "changed": next.is_some(),
-        "state": table.map_or_else(|| strength(prefix.as_bytes()), |it| it.strength_of_rule(prefix)),
+        "state": table.strength_of_rule(prefix),
         "rule": rule,
         "replicas": ring.replicas,
         "busy_queues": queues.len(),

@@ -1,27 +1,19 @@
 //! The commands between MULTI and EXEC.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
 use super::RespSession;
-use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
 use crate::commands::arguments::{Parsed, database_number, fixed};
 use crate::commands::encoder::{RespVersion, encoded_bytes};
-use crate::commands::failures::failure_reply;
-use crate::commands::grants::{authorize, prefix_of, record_of};
+use crate::commands::grants::{authorize, prefix_of};
 use crate::commands::reply::{RespReply, UNSUPPORTED};
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
-use crate::dynamo::coordinator::Failure;
-use crate::dynamo::key::Key;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES};
-use crate::resp::client::{WatchedKeys, only_watched};
-use crate::resp::connection::batch::CommandBatch;
+use crate::resp::client::WatchedKeys;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
-use crate::resp::queues::needs_strong_key;
 use crate::resp::shard::{RoutedCommand, ShardWork};
-use crate::resp::transaction::{ON_STRONG_KEYS, not_atomic};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -144,33 +136,6 @@ impl RespSession {
         Ok(())
     }
 
-    /// Refuses a command on a stream outside a strong prefix when it is queued. If only the EXEC failed, phpredis 6
-    /// would raise no error, and phpredis 5 would hang.
-    pub(super) fn check_stream(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
-        if !command.name.starts_with('x') || self.server.has_shard {
-            return Ok(());
-        }
-        let view = self.server.view.load();
-        let mut keys = (command.all_keys_of(args))
-            .filter_map(|key| Key::new(record_of(self.database, key)).ok());
-        // A node without a ring does not know the rules yet.
-        match keys.find(|key| view.ring.is_some() && !view.is_strong(key)) {
-            Some(key) => Err(needs_strong_key(
-                "streams",
-                &key,
-                self.database,
-                view.key_table(),
-            )),
-            None => Ok(()),
-        }
-    }
-
-    fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {
-        let mut batch = self.batch(exec, Vec::new());
-        batch.commands.clear();
-        batch
-    }
-
     /// Drops the queued commands, since other clients need their memory.
     pub(in crate::resp) fn give_up_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
@@ -193,17 +158,13 @@ impl RespSession {
             }
             None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
         };
-        let refusal = match (watched, self.isolation_of(&queued.commands)) {
-            (Err(why), _) => why,
-            (Ok(watched), MultiIsolation::OnShard) => {
-                return self.shard_work(exec, queued, watched);
-            }
-            (_, MultiIsolation::Refused) => not_atomic(ON_STRONG_KEYS, CHANGES_CONNECTION),
-            (_, MultiIsolation::Undecided) => failure_reply(&Failure::NotServing),
-            (Ok(watched), isolation) => return self.work_of(exec, queued, watched, isolation),
-        };
-        let reply = PlannedReply::Known(self.refuse(args, refusal));
-        (CommandWork::Nothing, reply)
+        match watched {
+            Ok(watched) => self.work_of(exec, queued, watched),
+            Err(why) => (
+                CommandWork::Nothing,
+                PlannedReply::Known(self.refuse(args, why)),
+            ),
+        }
     }
 
     /// Answers a queued command that needs no key, and adds the size of its answer to `answered`.
@@ -225,7 +186,7 @@ impl RespSession {
     }
 
     /// The commands on keys are one request, in any databases. They have the grants of the login before the transaction.
-    fn shard_work(
+    fn work_of(
         &mut self,
         exec: &'static RespCommand,
         queued: QueuedCommands,
@@ -258,55 +219,9 @@ impl RespSession {
                 ));
             }
         }
-        (CommandWork::OnShard(work), PlannedReply::Watched(replies))
-    }
-
-    /// Answers the queued commands that need no key, and returns the others as work. A transaction on
-    /// one key does not wait for commands on other keys.
-    fn work_of(
-        &mut self,
-        exec: &'static RespCommand,
-        queued: QueuedCommands,
-        watched: WatchedKeys,
-        isolation: MultiIsolation,
-    ) -> (CommandWork, PlannedReply) {
-        self.server.counts.answered(exec.place, false);
-        let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
-        let mut batches: Vec<CommandBatch> = Vec::new();
-        for (command, args) in queued.commands {
-            if matches!(command.run, CommandRun::Connection) {
-                replies.push(self.answer_queued(command, &args, &mut answered));
-                continue;
-            }
-            replies.push((None, self.version));
-            keys.push(command.only_key(&args).cloned());
-            let batch = self.batch(command, args);
-            match batches.last_mut() {
-                Some(last) if last.is_like(&batch) => last.join(batch),
-                Some(_) | None => batches.push(batch),
-            }
-        }
-        keys.dedup();
-        let is_strict =
-            self.server.has_strict_order && batches.len() == 1 && !matches!(&*keys, [Some(_)]);
-        if !watched.is_empty() || is_strict || isolation == MultiIsolation::Transaction {
-            let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
-            let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));
-            batch.watched = Some(watched);
-            let work = match only {
-                Some((key, _)) => CommandWork::OnKey(key, batch),
-                None => self.alone(vec![batch]),
-            };
-            return (work, PlannedReply::Watched(replies));
-        }
-        if isolation == MultiIsolation::FallsBack {
-            self.server.counts.multis_apart.fetch_add(1, Relaxed);
-        }
-        let work = match (&*keys, batches.len()) {
-            ([], _) => CommandWork::Nothing,
-            ([Some(key)], 1) => CommandWork::OnKey(key.clone(), batches.remove(0)),
-            _ => self.alone(batches),
-        };
-        (work, PlannedReply::Transaction(replies))
+        (
+            CommandWork::OnKeys(work),
+            PlannedReply::Transaction(replies),
+        )
     }
 }

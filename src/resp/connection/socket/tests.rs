@@ -12,7 +12,6 @@ use super::*;
 use crate::actors::requests::handle::{CUT_OFF_TIME, Readiness};
 use crate::connections::Connections;
 use crate::limits::PRESSURE_BYTES;
-use crate::resp::connection::batch::CommandBatch;
 use crate::resp::server::RespServer;
 
 const WORK: Duration = Duration::from_mins(1);
@@ -35,14 +34,20 @@ async fn sent(bytes: &[u8], stopping: impl Future<Output = ()> + 'static) -> Con
     let mut server = RespServer::for_tests(connections.clone());
     server.readiness = readiness.subscribe();
     let counted = ran.clone();
-    let pipeline = CommandPipeline::new(Rc::new(move |batch: CommandBatch| {
-        let counted = counted.clone();
-        Box::pin(async move {
-            sleep(WORK).await;
-            counted.set(counted.get() + batch.commands.len());
-            vec![RespReply::OK; batch.commands.len()]
-        })
-    }));
+    let alone = Rc::new(|_| Box::pin(async { RespReply::OK }) as _);
+    let pipeline = CommandPipeline::new(
+        alone,
+        Rc::new(move |works| {
+            let counted = counted.clone();
+            Box::pin(async move {
+                sleep(WORK).await;
+                let commands = works.iter().map(|it| it.commands.len()).sum::<usize>();
+                let verdicts = works.iter().filter(|it| it.watched.is_some()).count();
+                counted.set(counted.get() + commands);
+                (Ok(vec![RespReply::OK; commands + verdicts]), [].into())
+            })
+        }),
+    );
     let (permit, session) = (
         connections.admit().unwrap(),
         RespSession::new(server.into(), crate::resp::client::RespClient::default()),

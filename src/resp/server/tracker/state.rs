@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::watch::{SeenState, TrackedKeys, prefixes_of};
+use crate::dynamo::watch::{TrackedKeys, prefixes_of};
 use crate::limits::PoolCharge;
 use crate::resp::client::{Tracking, name_in};
 use crate::security::tokens::Grant;
@@ -18,21 +18,12 @@ pub(super) struct TrackerState {
     pub(super) trackings: BTreeMap<u64, Arc<Tracking>>,
     /// The clients with `BCAST`, by their prefixes.
     pub(super) listeners: BTreeMap<Bytes, BTreeSet<u64>>,
-    pub(super) due: Vec<(Key, CheckCause)>,
     pub(super) is_wanted: bool,
     pub(super) last_number: u64,
     /// The moment of the latest flush on the shard of which the clients were told.
     pub(super) last_flush: u64,
     /// That of the latest notice.
     pub(super) last_notice: u64,
-}
-
-/// Why a key is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CheckCause {
-    Notice,
-    /// A client has read it, and the tracker does not know whether it expires.
-    Expiry,
 }
 
 impl TrackerState {
@@ -59,19 +50,6 @@ impl TrackerState {
             .iter()
             .filter_map(|it| self.trackings.get(it))
             .for_each(|it| it.tell_cached(key));
-    }
-
-    pub(super) fn observe(&mut self, key: &Key, now: Option<SeenState>) {
-        let copies = self.table.copies_of(key).to_vec();
-        let told = self.table.observe(key, now, &self.listeners_of(key));
-        for tracking in told.iter().filter_map(|it| self.trackings.get(it)) {
-            let has_copy = copies.binary_search(&tracking.number).is_ok();
-            if has_copy || tracking.options.prefixes.is_none() {
-                tracking.tell_cached(key);
-            } else {
-                tracking.tell(Some(key));
-            }
-        }
     }
 
     /// Names each cached key, and then tells clients to forget all keys. Some clients act only on names.

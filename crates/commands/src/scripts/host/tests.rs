@@ -45,8 +45,8 @@ fn only_a_refusal_that_is_raised_again_gets_its_prefix() {
         ("error('UNSUPPORTED currency')", "-ERR user_script:1: "),
     ];
     for (source, start) in rows {
-        let reply = run_apart(&call(source, &[]), 1, &mut |_| Ok(RespReply::Null)).unwrap();
-        assert!(reply.starts_with(start.as_bytes()), "{reply:?}");
+        let reply = run(&call(source, &[])).unwrap();
+        assert!(reply.starts_with(start), "{reply:?}");
     }
 }
 

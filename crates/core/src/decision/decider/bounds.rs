@@ -1,41 +1,21 @@
 //! The limits and the time under which a write is decided.
 
-use super::{Decider, check_room};
-use crate::decision::{OpenRecord, RecordEditor};
+use super::Decider;
+use crate::decision::OpenRecord;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{Condition, EntryTotals, State, TimeAndLimits, ValueChange};
+use crate::dynamo::record::{Condition, State, TimeAndLimits, ValueChange};
 use crate::dynamo::update::{DecideRequest, WriteKind};
 use crate::limits::{
-    ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES, HUGE_ENTRIES_MAX, IMPORTED_ENTRIES_FACTOR,
-    IMPORTED_SIBLINGS_FACTOR, ROW_BUDGET_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX,
+    ENTRIES_BYTES, ENTRIES_MAX, IMPORTED_ENTRIES_FACTOR, IMPORTED_SIBLINGS_FACTOR, SIBLINGS_BYTES,
+    SIBLINGS_MAX,
 };
 
-/// The memory for the rows of a huge key, for a write that other keys wait for. One that needs more comes again as a
-/// long write.
-const SHORT_BUDGET_BYTES: usize = 2 << 20;
-
 impl Decider<'_> {
-    /// Limits the rows of a huge key that a write may read. The effects of an intent were tried under that limit, and must
-    /// not be refused now.
-    pub(super) fn limit_rows(&self, editor: &mut RecordEditor<'_>, write: &DecideRequest) {
-        if editor.record.is_huge() && write.intent_step().is_none() {
-            let is_long =
-                write.is_long() || check_room(editor.record.needed_room(), self.room).is_ok();
-            if let Some(split) = editor.record.split_mut() {
-                split.limit_rows(Some(if is_long {
-                    ROW_BUDGET_BYTES
-                } else {
-                    SHORT_BUDGET_BYTES
-                }));
-            }
-        }
-    }
-
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
     /// write to the next owner if an expiry could decide it. A late change is refused. So is every write
-    /// while the ring awaits its level, including the removals of expired and evicted keys.
+    /// while the ring awaits its level, including the removals of expired keys.
     pub(super) fn bounds(
         &self,
         key: &Key,
@@ -56,9 +36,8 @@ impl Decider<'_> {
         let needs_time = has_expiry
             || write.op.kind() == WriteKind::Change
             || write.terms.replaces_until.is_some()
-            || write.terms.strong.is_some()
             || !record.head().entries.lifetimes.is_empty();
-        let mut now = needs_time.then(|| self.clock.now()).flatten();
+        let now = needs_time.then(|| self.clock.now()).flatten();
         if write.terms.is_too_late(now.unwrap_or(0)) {
             return Err(Fault::Overloaded);
         }
@@ -71,38 +50,14 @@ impl Decider<'_> {
         let factor = |of_import| if write.terms.restores { of_import } else { 1 };
         let of_siblings = factor(IMPORTED_SIBLINGS_FACTOR);
         let of_entries = factor(IMPORTED_ENTRIES_FACTOR);
-        let mut entries = ENTRIES_MAX * of_entries;
-        let mut entry_bytes = ENTRIES_BYTES * of_entries;
-        if write.terms.strong.is_some()
-            && let Some(totals) = self.totals_if_unbounded(key, record)
-        {
-            // One write adds no more than an ordinary key holds, which bounds its messages.
-            entries = HUGE_ENTRIES_MAX.min(totals.count() + entries);
-            entry_bytes = HUGE_ENTRIES_BYTES.min(totals.bytes + entry_bytes);
-            // An entry without a time of birth would keep the key from ever getting a lifetime. Nothing expires by this
-            // guess, since the key has no expiry.
-            now = now.or_else(|| (!has_expiry).then(|| self.clock.estimate()));
-        }
         Ok(TimeAndLimits {
-            entries,
-            entry_bytes,
+            entries: ENTRIES_MAX * of_entries,
+            entry_bytes: ENTRIES_BYTES * of_entries,
             written: now.unwrap_or_else(|| self.clock.estimate()),
             values: SIBLINGS_MAX * of_siblings,
             bytes: SIBLINGS_BYTES * of_siblings,
             now: now.unwrap_or(0),
         })
-    }
-
-    /// The totals of a large strong key, if it may grow beyond the limits of ordinary keys. A rule cannot end while it has
-    /// a huge key, so no further key becomes huge meanwhile.
-    pub(super) fn totals_if_unbounded(
-        &self,
-        key: &Key,
-        record: &OpenRecord,
-    ) -> Option<EntryTotals> {
-        let split = record.split().filter(|it| it.totals.is_uniform(&it.head))?;
-        (split.is_huge() || self.view.ring.as_ref()?.lets_grow(key.as_bytes()))
-            .then_some(split.totals)
     }
 }
 

@@ -1,9 +1,9 @@
 //! The outcome of a write that is decided, and how it is put into the record.
 
 use crate::decision::editor::RecordEditor;
-use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::command::Returned;
 use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::update::{AppliedWrite, Claim, DecideRequest};
+use crate::dynamo::update::{AppliedWrite, Claim};
 use crate::dynamo::version::{Clock, WriterId};
 use crate::wire::state::encode_state;
 
@@ -14,27 +14,20 @@ pub(super) struct NewState {
     pub(super) answer: Clock,
     pub(super) returned: Vec<Returned>,
     pub(super) claim: Option<Claim>,
-    /// Those of a trial.
-    pub(super) effects: Option<Vec<KeyCommand>>,
 }
 
 impl NewState {
-    /// Stores a whole state. That of a strong key is encoded later, when it has its ledger.
+    /// Stores a whole state.
     pub(super) fn replace(
         self,
         editor: &mut RecordEditor<'_>,
-        write: &DecideRequest,
+
         bounds: TimeAndLimits,
     ) -> AppliedWrite {
         let siblings = self.state.at(bounds.now).value_count();
         editor.set_decided(self.state, self.own_writer);
-        let encoded = write
-            .terms
-            .strong
-            .is_none()
-            .then(|| editor.record.encode().1);
         AppliedWrite {
-            state: encoded.unwrap_or_default(),
+            state: editor.record.encode().1,
             is_excerpt: false,
             answer: self.answer,
             siblings,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{BitField, KeyContent, ListCommand, StreamCommand};
-use crate::dynamo::record::{Edit, EntrySample, RankQuery, RankSpan, Score, ValueType};
+use crate::dynamo::record::{Edit, EntrySample, RankQuery, RankSpan, Score};
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +69,6 @@ pub enum KeyCommand {
     Lua(Box<LuaCall>),
     List(Box<ListCommand>),
     Stream(Box<StreamCommand>),
-    /// Reads the ends of a list or a stream. Only an owner runs it, for the lock of a transaction.
-    ReadEnds(ValueType),
     /// Raises registers of a `HyperLogLog`, which is a string. Returns 1 if that has changed, or is new.
     Raise(RegisterChange),
 }
@@ -168,7 +166,6 @@ impl KeyCommand {
             | Self::Rank(_)
             | Self::Version => (Reads, true, false),
             Self::IfVersion(_) => (Checks, false, false),
-            Self::ReadEnds(_) => (Checks, true, false),
             // Each command of a script is checked by itself.
             Self::Lua(call) => (checks_if(!call.may_write || call.is_read_only), false, true),
             Self::Exchange(command) => (Writes, true, command.has_time()),
@@ -243,15 +240,6 @@ impl KeyCommand {
         matches!(self, Self::List(command) if command.pops())
     }
 
-    /// Whether it may share a write with the commands of other clients. That holds for a push, an append, a returnable pop
-    /// and its settlement, since none of them can decline a write or return much. An exact trim may be too much for a
-    /// huge stream.
-    pub fn may_join(&self) -> bool {
-        use ListCommand::{Push, Settle, Take};
-        matches!(self, Self::List(it) if matches!(**it, Push { .. } | Take(_, 1) | Settle(_)))
-            || matches!(self, Self::Stream(it) if matches!(**it, StreamCommand::Add { trim, .. } if trim.is_none_or(|it| it.rough_limit.is_some())))
-    }
-
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
     /// samples, draws and the removal of a span find theirs as they run.
     pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
@@ -281,7 +269,6 @@ impl KeyCommand {
             | Self::IfVersion(_)
             | Self::List(_)
             | Self::Stream(_)
-            | Self::ReadEnds(_)
             | Self::Lua(_) => Vec::new(),
         })
     }
@@ -300,7 +287,6 @@ impl KeyCommand {
                 | Self::Lua(_)
                 | Self::List(_)
                 | Self::Stream(_)
-                | Self::ReadEnds(_)
         )
     }
 
@@ -364,7 +350,6 @@ impl KeyCommand {
             | Self::Pop(..)
             | Self::PopRanks(..)
             | Self::Version
-            | Self::ReadEnds(_)
             | Self::IfVersion(_) => 0,
             Self::List(command) => command.size(),
             Self::Stream(command) => command.size(),

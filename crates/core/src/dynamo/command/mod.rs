@@ -14,7 +14,7 @@ pub use key_command::{
 };
 pub use moved::{MovedValues, RingVersion};
 pub use queues::{
-    ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, RecordEnds,
-    ReplyTree, Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,
+    ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, ReplyTree,
+    StreamCommand, StreamTrim,
 };
-pub use returned::{CommandError, LockReport, Returned, ScriptLimit};
+pub use returned::{CommandError, Returned, ScriptLimit};

@@ -5,10 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::dynamo::record::list::ListEnd;
 use crate::dynamo::record::stream::StreamId;
-use crate::dynamo::record::{Score, ValueType};
-
-/// How long a popped element stays taken unless its client confirms it, in milliseconds.
-pub const TAKEN_MS: u64 = 15_000;
 
 /// A command on a list. An index below zero counts from the right end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,56 +36,14 @@ pub enum ListCommand {
         seed: u64,
     },
     Set(i64, Bytes),
-    /// Removes and returns up to so many elements, or returns no list. It first returns overdue elements to the list.
+    /// Removes and returns up to so many elements, or returns no list.
     Pop(ListEnd, usize),
-    /// The same, but the elements are only taken, and the result is [`TakenPop`].
+    /// The same, but on the shard the elements return unless their client confirms them.
     Take(ListEnd, usize),
-    /// Ends the time of taken elements.
-    Settle(Vec<Settlement>),
     /// Removes so many elements that have this value, or all for 0.
     Remove(i64, Bytes),
     /// Keeps only the elements of a range.
     Trim(i64, i64),
-}
-
-/// What becomes of the elements of one pop. It has no effect on an element that another pop has taken since.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settlement {
-    pub names: Vec<Bytes>,
-    /// The end of their time, which identifies the pop.
-    pub until: u64,
-    /// Whether their client has them. They are then removed, and otherwise return to their places.
-    pub is_confirmed: bool,
-}
-
-/// The result of a pop that has taken elements.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakenPop {
-    pub elements: ReplyTree,
-    /// Returns them to the list.
-    pub undo: Settlement,
-}
-
-/// The first and the last entries of a long list or stream, as its owner sends them with a lock.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordEnds {
-    pub of: ValueType,
-    /// The names of those entries and of a stream's head. A content is `None` if it was not sent.
-    pub known: Vec<(Bytes, Option<Bytes>)>,
-    /// The innermost name of each end, and the number of entries between those two.
-    pub gap: [Bytes; 2],
-    pub hidden: usize,
-    /// The score of the taken element that is overdue first.
-    pub returns: Option<Score>,
-}
-
-impl RecordEnds {
-    pub(super) fn size(&self) -> usize {
-        let size = |(name, content): &(Bytes, Option<Bytes>)| {
-            name.len() + content.as_ref().map_or(0, Bytes::len)
-        };
-        self.known.iter().map(size).sum()
-    }
 }
 
 /// A command on a stream.
@@ -264,7 +218,6 @@ impl ListCommand {
             Self::Find { value, .. } | Self::Set(_, value) | Self::Remove(_, value) => value.len(),
             Self::Push { values, .. } => size_of_words(values),
             Self::Insert { pivot, value, .. } => pivot.len() + value.len(),
-            Self::Settle(all) => size_of_words(all.iter().flat_map(|it| &it.names)),
         }
     }
 
@@ -273,7 +226,6 @@ impl ListCommand {
         match self {
             Self::Push { values, .. } => values.len(),
             Self::Pop(_, count) | Self::Take(_, count) => *count,
-            Self::Settle(all) => all.iter().map(|it| it.names.len()).sum(),
             Self::Length
             | Self::Summary
             | Self::Range(..)

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::held::KeyContent;
-use super::key_command::KeyCommand;
-use super::queues::{RecordEnds, ReplyTree, TakenPop};
+use super::queues::ReplyTree;
 use crate::dynamo::record::{Ranked, Score, Unfit};
 
 /// The result of a command.
@@ -28,48 +27,8 @@ pub enum Returned {
     Encoded(Bytes),
     /// The command has changed nothing.
     Refused(CommandError),
-    /// Follows the results of a transaction's call.
-    Lock(Box<LockReport>),
     /// The result of a command on a list or a stream.
     Tree(ReplyTree),
-    /// The same for a pop whose elements may return.
-    Taken(Box<TakenPop>),
-    Ends(Box<RecordEnds>),
-}
-
-/// What a deciding owner tells a transaction.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockReport {
-    /// Names the lease under which this node holds the transaction's keys.
-    pub lease: Option<u64>,
-    /// Changes with every write of the record.
-    pub version: u64,
-    /// The cluster's time there, or 0.
-    pub now: u64,
-    /// The size of the record.
-    pub bytes: usize,
-    /// The encoded record, if it is small enough.
-    pub state: Option<Bytes>,
-    /// Whether other owners are known to have the same.
-    pub is_settled: bool,
-    /// The writes that the commands of a trial come to.
-    pub effects: Vec<KeyCommand>,
-    /// The latest [time of a script](crate::dynamo::time::next_script_time) that the reporting node knows.
-    #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
-    pub script_time: u64,
-    /// Whether the key is strong.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_strong: bool,
-    /// For a record that is not sent, the time until which it shows a value, or 0 if it has none. `None` if that cannot be
-    /// told without reading the record.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lasts_until: Option<u64>,
-    /// The ends of a list or a stream that is not sent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ends: Option<Box<RecordEnds>>,
-    /// Whether the record is huge or may become so, and is therefore never sent.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stays_here: bool,
 }
 
 /// Why a command was refused.
@@ -146,13 +105,6 @@ impl Returned {
             Self::Numbers(numbers) => 32 + 16 * numbers.len(),
             Self::Ranked(ranked) => ranked.size(),
             Self::Tree(tree) => 16 + tree.size(),
-            Self::Taken(pop) => pop.elements.size() + 64 * pop.undo.names.len(),
-            Self::Ends(ends) => ends.size(),
-            Self::Lock(report) => {
-                let effects: usize = report.effects.iter().map(KeyCommand::size).sum();
-                let ends = report.ends.as_ref().map_or(0, |it| it.size());
-                96 + effects + ends + report.state.as_ref().map_or(0, Bytes::len)
-            }
             Self::Encoded(reply) => 32 + reply.len(),
             Self::Content(None)
             | Self::Number(_)

@@ -5,16 +5,12 @@
 
 mod outcome;
 mod read;
-mod strong;
 mod write;
 
 pub use outcome::{Applied, Failure, ReadAnswer, WriteAnswer};
 pub use read::{
     MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadResult, ReadSettings,
     ReplicaCall,
-};
-pub use strong::{
-    CopyHeader, FencedState, StrongCommand, StrongEvent, StrongGoal, StrongKnowledge, StrongMachine,
 };
 pub use write::{
     DecideReply, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
@@ -24,7 +20,6 @@ pub use write::{
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::handover::WriteGate;
 use super::key::Partition;
 use super::node_id::NodeId;
 use super::replica_state::View;
@@ -39,8 +34,6 @@ const OWNERS_FIRST: Duration = Duration::from_millis(500);
 pub trait Knowledge {
     /// The ring in force.
     fn view(&self) -> Arc<View>;
-    /// The gate that ordered writes pass.
-    fn gate(&self) -> &WriteGate;
     /// The time since the request began.
     fn elapsed(&self) -> Duration;
     /// The cluster's time in milliseconds since 1970, if it is known.

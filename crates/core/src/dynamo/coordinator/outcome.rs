@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::dynamo::command::Returned;
-use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Acks, LockRefusal, Shortfall};
+use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{State, ValueType};
 use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::WriteRefusal;
+use crate::dynamo::usage::CacheRefusal;
 use crate::dynamo::version::Clock;
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
@@ -53,7 +53,7 @@ impl ReadAnswer {
 }
 
 /// A write that met its quorum.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct WriteAnswer {
     /// Covers the client's clock and this write.
     pub clock: Clock,
@@ -113,8 +113,6 @@ pub enum Failure {
     Site(SiteRefusal),
     /// This site has the write, and the deadline passed before enough others had it.
     SitesLate,
-    /// A transaction holds the key. An ordinary write has waited for half of its time.
-    Locked(LockRefusal),
     /// The request concerns keys on the shard, which does not support it.
     OnShard(ShardRefusal),
     /// The key is closed for a move, or is in the other engine. Nothing was done, and the node sends the request again.
@@ -149,7 +147,7 @@ impl Failure {
             Self::QuorumNotMet(..) | Self::Contested(_) | Self::NoMajority(..) => "quorum_not_met",
             Self::NotStrong => "not_strong",
             Self::Huge(_) => "huge_key",
-            Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
+            Self::DeadlineExceeded(_) | Self::SitesLate => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) | Self::OnShard(_) => {
                 "parameter_invalid"
@@ -189,7 +187,6 @@ impl Failure {
             | Self::NotServing
             | Self::TimeUnknown
             | Self::Site(_)
-            | Self::Locked(_)
             | Self::Huge(_)
             | Self::NotStrong
             | Self::Moved

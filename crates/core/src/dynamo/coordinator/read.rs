@@ -464,9 +464,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
         }
         read.set = match read.set {
             OwnerSet::Current if !is_newer => OwnerSet::Incoming,
-            OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Fallback(_) | OwnerSet::Strong => {
-                OwnerSet::Current
-            }
+            OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Fallback(_) => OwnerSet::Current,
         };
         read.view = newer;
         read.round += 1;

@@ -3,11 +3,9 @@
 //! | phase | waits for | file |
 //! |---|---|---|
 //! | `Timing` | the cluster's time, if an expiry matters and the time is unknown | this one |
-//! | `Paused` | the end of a handover, if the write is ordered | `paused.rs` |
 //! | `Comparing` | the contexts of other owners, before an unconditional write without a clock | `comparing.rs` |
 //! | `Reading` | a quorum read, if not `Comparing`; none for a put with a clock, no condition and no retry | this one |
 //! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
-//! | `Locked` | a pause, if a transaction holds the key; then the owner is asked again | `locked.rs` |
 //! | `Replicating` | a quorum that holds the new state, or the state on which a refusal was based | `replicating.rs` |
 //! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
 //!
@@ -16,10 +14,8 @@
 
 mod comparing;
 mod deciding;
-mod locked;
 mod messages;
 mod operation;
-mod paused;
 mod replicating;
 mod slots;
 
@@ -35,7 +31,6 @@ use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::command::KeyCommand;
-use crate::dynamo::handover::GatePass;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::record::Condition;
@@ -45,10 +40,6 @@ use crate::dynamo::version::RequestId;
 
 /// The most changes of the ring that one write follows.
 pub const MAX_RING_CHANGES: u32 = 8;
-
-/// The pause of a write that waits for a lock or a handover grows with the wait, within these bounds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(25);
 
 /// How a write is coordinated.
 #[derive(Debug, Clone, Copy)]
@@ -76,13 +67,11 @@ pub struct WriteMachine {
 enum WritePhase {
     /// With the result of the read, if that came first.
     Timing(Option<Box<ReadAnswer>>),
-    Paused,
     /// With the number of missing replies.
     Comparing(usize),
     /// With the remaining candidates, if an owner has failed to decide.
     Reading(Option<Box<Deciders>>),
     Deciding(Box<Deciding>),
-    Locked,
     Replicating(Box<Replication>),
     Draining(Box<Replication>),
     Done,
@@ -105,10 +94,6 @@ struct WriteProgress {
     doubt: Option<Duration>,
     /// The cluster's time from which a relative lifetime was counted.
     counted_from: Option<u64>,
-    /// Whether it has found its key locked.
-    has_waited: bool,
-    /// The write's pass at the gate. It delays a handover of the partition until the write is answered.
-    pass: Option<GatePass>,
 }
 
 /// The handling of one event.
@@ -141,20 +126,10 @@ impl WriteMachine {
             needs_whole: false,
             doubt: None,
             counted_from: None,
-            has_waited: false,
-            pass: None,
         });
         let write = &mut progress;
         let phase = WriteStep { write, node, out }.begin();
-        let mut machine = Self { progress, phase };
-        machine.return_pass();
-        machine
-    }
-
-    fn return_pass(&mut self) {
-        if matches!(self.phase, WritePhase::Draining(_) | WritePhase::Done) {
-            self.progress.pass = None;
-        }
+        Self { progress, phase }
     }
 
     /// Whether the write has ended. Further events are ignored.
@@ -169,9 +144,7 @@ impl WriteMachine {
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) {
-        use WritePhase::{
-            Comparing, Deciding, Done, Draining, Locked, Paused, Reading, Replicating, Timing,
-        };
+        use WritePhase::{Comparing, Deciding, Done, Draining, Reading, Replicating, Timing};
         let write = &mut self.progress;
         let mut step = WriteStep { write, node, out };
         self.phase = match (std::mem::replace(&mut self.phase, Done), event) {
@@ -180,30 +153,24 @@ impl WriteMachine {
             }
             (Timing(None), WriteEvent::TimeAwaited) => step.begin(),
             (Timing(Some(found)), WriteEvent::TimeAwaited) => step.after_read(*found, None),
-            (Paused, WriteEvent::Woken) => {
-                step.write.view = node.view();
-                step.pass_gate()
-            }
             (Comparing(missing), event) => step.while_comparing(missing, event),
             (Reading(left), WriteEvent::Read(Ok(found))) => {
                 step.after_read(found, left.map(|it| *it))
             }
             (Reading(_), WriteEvent::Read(Err(failure))) => step.fail(failure),
-            (Locked, WriteEvent::Woken) => step.plan(),
-            (Timing(_) | Paused | Reading(_) | Locked, WriteEvent::Deadline) => {
+            (Timing(_) | Reading(_), WriteEvent::Deadline) => {
                 step.fail(Failure::DeadlineExceeded(Applied::No))
             }
             (Deciding(deciding), event) => step.while_deciding(deciding, event),
             (Replicating(replication), event) => step.while_replicating(replication, event, false),
             (Draining(replication), event) => step.while_replicating(replication, event, true),
-            (phase @ (Timing(_) | Paused | Reading(_) | Locked | Done), _) => phase,
+            (phase @ (Timing(_) | Reading(_) | Done), _) => phase,
         };
-        self.return_pass();
     }
 }
 
 impl<K: Knowledge> WriteStep<'_, K> {
-    /// Computes the time at which the value expires, and then takes the write to the handover gate.
+    /// Computes the time at which the value expires, and then begins with what the write must know of its key.
     fn begin(&mut self) -> WritePhase {
         let WriteProgress {
             operation, view, ..
@@ -218,19 +185,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             };
             self.write.counted_from = operation.fix_expiry(ring, now);
         }
-        self.pass_gate()
-    }
-
-    /// Sets the timer for another attempt, and returns whether it did. The write waits only during the first half of
-    /// its timeout. The second half is reserved for carrying out the write.
-    fn wake_soon(&mut self) -> bool {
-        let now = self.node.elapsed();
-        let has_time = 2 * now < self.write.settings.deadline;
-        if has_time {
-            let pause = (now / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-            self.out.push(WriteCommand::Wake(now + pause));
+        if self.write.operation.reads_first() {
+            self.compare().unwrap_or_else(|| self.read(None))
+        } else {
+            self.plan()
         }
-        has_time
     }
 
     fn await_time(&mut self, found: Option<ReadAnswer>) -> WritePhase {
@@ -291,16 +250,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
         write.ring_changes += 1;
         write.view = newer;
         true
-    }
-
-    /// Gives up a write whose key has become strong. It starts anew there, unless it may have been applied.
-    fn reroute(&mut self) -> WritePhase {
-        if self.write.doubt.is_some() {
-            return self.fail(Failure::NotServing);
-        }
-        self.out
-            .push(WriteCommand::Reroute(self.write.operation.clone().into()));
-        WritePhase::Done
     }
 
     /// Answers with a failure. After an attempt that may have been applied, its outcome is unknown.

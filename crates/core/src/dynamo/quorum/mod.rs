@@ -45,18 +45,6 @@ pub enum Fault {
     Behind,
     /// The record takes this many bytes, which is more than the caller has room for.
     NoRoom(u32),
-    /// The locks of transactions do not allow the write.
-    Locked(LockRefusal),
-    /// The owner is starting or stopping, and leaves its decisions to the next owner.
-    HandedOver,
-    /// The node does not hold the term, or has promised a higher one.
-    Fenced,
-    /// The holder's record is absent or of an earlier term, so it needs the state of a majority.
-    Uncompared,
-    /// The record may have dropped the request's receipt. It accepts ids from this second of the cluster's time on.
-    Forgotten(u32),
-    /// The record has the intent of a transaction that no longer holds the key's lock. The caller must end that first.
-    Abandoned,
     /// The record is a huge value of this type, and the request needs more of it than one may take.
     Huge(ValueType),
     /// The replica is behind on a huge record, and fetches what it lacks by itself.
@@ -79,22 +67,6 @@ pub enum Objection {
     Rival,
     /// The owner has lost records, and may have confirmed a rival before that.
     Recovering,
-}
-
-/// Why a deciding owner has refused a write or the call of a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LockRefusal {
-    /// The key is in use, and is kept for the caller afterwards.
-    Next,
-    /// The same, and an older transaction holds it.
-    NextAfterOlder,
-    /// Others come first.
-    Later,
-    /// The caller no longer holds the lock.
-    Lost,
-    /// The record is not the one that the caller has read.
-    Changed,
 }
 
 impl Fault {

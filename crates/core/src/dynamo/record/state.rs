@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::Entries;
-use crate::dynamo::key::fmix64;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, trim};
 use crate::dynamo::version::{Intent, Ledger, WriteStamp};
 use std::sync::Arc;
@@ -134,19 +133,7 @@ impl State {
 
     /// Whether a transaction has an intent or a verdict in it.
     pub fn is_open(&self) -> bool {
-        self.ledger.as_ref().is_some_and(|it| it.is_open())
-    }
-
-    /// The version of a strong key, on which transactions make their steps conditional. It changes with every write of the
-    /// value and with every abort. Unlike the stamp, it outlasts a takeover.
-    pub fn strong_version(&self) -> u64 {
-        let cloud = self.context.cloud().iter().map(|dot| (dot.writer, dot.n));
-        let writes = self.context.vector().iter().copied().chain(cloud);
-        let words = writes.flat_map(|(writer, n)| [writer.incarnation.0, writer.ordinal, n]);
-        let aborts = self.ledger.as_ref().map_or(0, |it| it.marks.aborts);
-        words.fold(fmix64(aborts), |sum, word| {
-            fmix64(sum ^ word).wrapping_add(1)
-        })
+        (self.ledger.iter()).any(|it| it.marks.intent.is_some() || !it.marks.verdicts.is_empty())
     }
 
     /// Whether nothing was ever written.

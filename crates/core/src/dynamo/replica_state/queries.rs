@@ -9,7 +9,7 @@ use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
-use crate::dynamo::ring::{Departure, Level, Member, OwnerSet, Ring};
+use crate::dynamo::ring::{Departure, Level, OwnerSet, Ring};
 use crate::dynamo::ring::{FIRST_KEY_TABLE, KeyEngineKind, KeyTable};
 use crate::dynamo::sites::Linking;
 
@@ -32,14 +32,6 @@ impl View {
             ring.member(&self.me).is_none() && how.take(1).any(is_out)
         };
         self.ring.as_ref().filter(|ring| !is_out(ring))
-    }
-
-    /// The nodes that may coordinate requests: the members, those that are about to join, and those that have just
-    /// left. A node may appear twice. In that case the caller must use its first entry.
-    pub fn coordinators(&self) -> impl Iterator<Item = &Member> {
-        let rings = self.ring.iter();
-        let known = rings.flat_map(|ring| ring.members.iter().chain(ring.staged_joiners()));
-        known.chain(&self.parting)
     }
 
     /// Whether the node is a former member whose hints may predate reaped tombstones.
@@ -153,8 +145,7 @@ impl View {
     pub fn stands_for(&self, set: OwnerSet) -> Option<&NodeId> {
         match (set, &self.ring) {
             (OwnerSet::Fallback(number), Some(ring)) => ring.numbered(number).map(|m| &m.id),
-            (OwnerSet::Fallback(_), None)
-            | (OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Strong, _) => None,
+            (OwnerSet::Fallback(_), None) | (OwnerSet::Current | OwnerSet::Incoming, _) => None,
         }
     }
 

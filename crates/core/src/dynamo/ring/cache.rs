@@ -46,15 +46,6 @@ impl CachedKeys {
         let prefixes = self.rules.iter().map(|rule| rule.prefix.as_str());
         prefixes.filter(|prefix| self.has(prefix.as_bytes()))
     }
-
-    /// Whether both allow the eviction of the same keys. The sizes of their rules may differ.
-    pub fn has_same_keys(&self, other: &Self) -> bool {
-        let scope =
-            |rule: &CacheRule| (rule.prefix.clone(), rule.size.is_some(), rule.only_expiring);
-        self.shared == other.shared
-            && self.strong == other.strong
-            && (self.rules.iter().map(scope)).eq(other.rules.iter().map(scope))
-    }
 }
 
 fn rule_of<'a>(rules: &'a [CacheRule], strong: &StrongRules, key: &[u8]) -> Option<&'a CacheRule> {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::upgrade::{BEFORE_SHARD, UpgradeStage};
-use super::{CacheRule, MAX_STRONG_RULES, PlanError, Ring, SCRIPTS_RECORD, Strength};
+use super::{MAX_STRONG_RULES, PlanError, Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::shard_scope::{DATABASE_PREFIXES, OTHER_KEYS, all_parts_of, database_of};
 
 #[cfg(test)]
@@ -37,7 +37,7 @@ pub static FIRST_KEY_TABLE: KeyTable = KeyTable {
 };
 
 /// Where a key lives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyEngineKind {
     Ring,
     Shard,
@@ -214,12 +214,6 @@ impl KeyTable {
         all_parts_of(prefix).filter(move |(database, _)| used.contains(database))
     }
 
-    /// Whether keys of the shard may be evicted under this rule of the ring.
-    pub fn has_cache(&self, ring: &Ring, rule: &CacheRule) -> bool {
-        (self.borders_in(rule.prefix.as_bytes()))
-            .any(|it| self.in_force.covers(it) && ring.cache_rule_of(it) == Some(rule))
-    }
-
     /// The prefixes that have all moving keys. They are sorted, and do not overlap.
     pub fn moving_prefixes(&self) -> Vec<&str> {
         let is_pending = |it: &&str| self.strength(it.as_bytes()).is_pending();
@@ -318,12 +312,13 @@ impl Ring {
         }
     }
 
-    /// Whether a key is closed or on the shard, so that the ring must not serve it. Until a rule has changed, no such
-    /// key reaches the ring.
+    /// Whether a key is closed, on the shard or waiting for the upgrade, so that the ring must not serve it. Until a rule has
+    /// changed, no key of the shard reaches the ring.
     #[inline]
     pub fn has_given_up(&self, key: &[u8]) -> bool {
         let table = self.membership.keys.as_ref();
         table.is_some_and(|it| it.engine_of(key) != Some(KeyEngineKind::Ring))
+            || self.is_strong(key)
     }
 
     /// A rule replaces a cache rule of the same prefix.

@@ -130,8 +130,6 @@ pub enum OwnerSet {
     Incoming,
     /// Not an owner: a node that stands in for this one, and keeps a hint for it.
     Fallback(MemberNumber),
-    /// A current or incoming owner of a strong key. Its reads show its promise, and its writes are fenced.
-    Strong,
 }
 
 /// A member's index in the list of one epoch. It is meaningless under another epoch.
@@ -243,7 +241,7 @@ impl Placement {
         match set {
             OwnerSet::Current => Some(&self.owners),
             OwnerSet::Incoming => self.incoming.as_deref(),
-            OwnerSet::Fallback(_) | OwnerSet::Strong => None,
+            OwnerSet::Fallback(_) => None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{DEFAULT_PREFIX, KeyChange, KeyTable, MoveStage, Ring, Strength};
 use crate::dynamo::shard_scope::ShardRefusal;
-use crate::dynamo::sites::{Linking, SharedPrefixes, SiteList};
+use crate::dynamo::sites::{Linking, SharedPrefixes, SiteList, SiteName};
 
 #[cfg(test)]
 mod tests;
@@ -71,13 +71,28 @@ pub fn check_sharing(ring: &Ring) -> Result<(), ShardRefusal> {
 impl Ring {
     /// A home of this site that has keys which are moving, and may lack the last writes of another site.
     pub fn closed_home(&self) -> Option<&str> {
-        let (linking, table) = (self.membership.linking.as_ref()?, self.key_table());
-        let borders = shared_borders(&linking.list, table).into_iter();
-        let moving = borders.filter(|it| table.strength(it.as_bytes()).is_pending());
-        let mut homes = moving.filter_map(|it| Some(linking.list.home_of(it.as_bytes())?.0));
+        let opening = &self.membership.linking.as_ref()?.opening;
+        let mut homes = self.moving_homes().into_iter();
         homes
-            .find(|it| linking.opening.contains(*it))
-            .map(String::as_str)
+            .find(|it| opening.contains(it.0))
+            .map(|it| it.0.as_str())
+    }
+
+    /// The homes of the shared keys that are moving, each as its prefix and its site.
+    pub fn moving_homes(&self) -> BTreeSet<(&String, &SiteName)> {
+        let (table, lists) = (
+            self.key_table(),
+            self.membership.linking.iter().map(|it| &it.list),
+        );
+        let borders = lists.flat_map(|list| {
+            shared_borders(list, table)
+                .into_iter()
+                .map(move |it| (list, it.as_bytes()))
+        });
+        let moving = borders.filter(|(_, border)| table.strength(border).is_pending());
+        moving
+            .filter_map(|(list, border)| list.home_of(border))
+            .collect()
     }
 
     /// The rules that make the shared keys ordinary which are strong only by default, and have no home. Longer prefixes

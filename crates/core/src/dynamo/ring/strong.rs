@@ -118,11 +118,6 @@ impl Ring {
         (self.membership.strong).strength(&self.membership.caches, key)
     }
 
-    /// Whether a key may grow beyond the limits of ordinary keys. Keys that sites share are merged and sent whole.
-    pub fn lets_grow(&self, key: &[u8]) -> bool {
-        self.strength(key) == Strength::Strong && !self.is_shared(key)
-    }
-
     /// The prefix of the strong rule that applies to a key, even if that rule is still pending.
     pub fn strong_rule_of(&self, key: &[u8]) -> Option<&str> {
         (self.membership.strong).wanted(&self.membership.caches, key)

@@ -24,6 +24,9 @@ pub struct Invitation {
     /// The sites that answer its calls. No other cluster may join under their names.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub answering: BTreeSet<SiteName>,
+    /// Its homes that have not opened yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub opening: BTreeSet<String>,
 }
 
 /// A change that an operator asks for, or that follows from one.

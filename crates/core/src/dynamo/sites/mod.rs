@@ -195,7 +195,8 @@ impl SiteList {
     /// A prefix that is strong in another site's list, and has no home in this one. This site would then take writes of
     /// its keys by itself, which their home later ignores.
     pub fn leaves_homeless<'a>(&self, other: &'a Self) -> Option<&'a String> {
-        (other.strong.all().iter()).find(|it| self.home_of(it.as_bytes()).is_none())
+        (other.strong.all().iter().chain(other.on_shard.all()))
+            .find(|it| self.home_of(it.as_bytes()).is_none())
     }
 
     /// Equal lists have equal hashes in every site.

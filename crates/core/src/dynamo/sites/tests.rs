@@ -26,6 +26,7 @@ fn home(prefix: &str, site: &str) -> SiteChange {
 fn invitation(from: &Linking) -> Invitation {
     Invitation {
         answering: BTreeSet::new(),
+        opening: [].into(),
         from: from.name.clone(),
         stage: from.stage,
         list: from.list.clone(),

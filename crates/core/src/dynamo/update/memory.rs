@@ -5,16 +5,13 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::claim::{digest_of_others, shows_no_rival};
 use super::decide::{known, replay};
 use super::request_table::RequestTable;
 use super::{DecideRequest, Decided, Moment, WriteConditions, WriteOp, WriteRefusal, decide};
-use crate::dynamo::key::{KeyHash, Partition};
-use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::key::KeyHash;
 use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::version::{Dot, Reason, Remembered, RequestId, WriterId};
+use crate::dynamo::version::{Reason, Remembered, WriterId};
 
 /// A coordinator confirms the reply to a decision long before this.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
@@ -50,19 +47,6 @@ pub struct WriteArrival {
     pub lost_since: Option<Duration>,
 }
 
-/// A remembered write with an `Idempotency-Key`, as it is sent to the next deciding owner.
-///
-/// The fields are the hash of the key, the id and the fingerprint of the request, and the dot. They have no names,
-/// which keeps a message with thousands of these writes small.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyedWrite(u64, (u128, u64), (Incarnation, u64, u64));
-
-impl KeyedWrite {
-    pub fn partition(&self) -> Partition {
-        KeyHash::from_u64(self.0).partition()
-    }
-}
-
 /// The requests that one node has decided or received lately.
 #[derive(Debug, Default)]
 pub struct RequestMemory {
@@ -89,8 +73,6 @@ pub struct RequestMemory {
     first_versions: RequestTable<i64, MAX_VERSIONS>,
     /// The entries of that table that wait for their commit.
     uncommitted_versions: Vec<u128>,
-    /// The requests on strong keys whose receipts the next write of their key drops.
-    confirmed_receipts: RequestTable<(), MAX_REQUESTS>,
 }
 
 impl RequestMemory {
@@ -181,9 +163,6 @@ impl RequestMemory {
             part.keyed.copy(&self.keyed, id);
             part.received.copy(&self.received, id);
         }
-        for receipt in record.ledger.iter().flat_map(|it| it.receipts()) {
-            (part.confirmed_receipts).copy(&self.confirmed_receipts, receipt.id);
-        }
         part
     }
 
@@ -236,36 +215,6 @@ impl RequestMemory {
         }
     }
 
-    /// The keyed writes of some partitions, for a handover.
-    pub fn keyed_writes(&self, is_wanted: impl Fn(Partition) -> bool) -> Vec<KeyedWrite> {
-        let all = self.repeatable.iter().filter_map(|(place, write)| {
-            let (RequestId { id, fingerprint }, Dot { writer, n }) = (write.request, write.dot);
-            let dot = (writer.incarnation, writer.ordinal, n);
-            Some(KeyedWrite(
-                (place ^ id).try_into().ok()?,
-                (id, fingerprint),
-                dot,
-            ))
-        });
-        all.filter(|write| is_wanted(write.partition())).collect()
-    }
-
-    /// Remembers the keyed writes of an earlier deciding owner.
-    pub fn take_over(&mut self, earlier: &[KeyedWrite]) {
-        for &KeyedWrite(key, (id, fingerprint), (incarnation, ordinal, n)) in earlier {
-            let writer = WriterId {
-                incarnation,
-                ordinal,
-            };
-            let write = Remembered {
-                dot: Dot { writer, n },
-                reason: Reason::Keyed,
-                request: RequestId { id, fingerprint },
-            };
-            self.repeatable.add(id ^ u128::from(key), write);
-        }
-    }
-
     /// Notes the remembered requests that another node's state brings to a record.
     pub fn note_received(&mut self, record: &State, incoming: &State, now: Duration) {
         let is_news = |r: &&Remembered| incoming.holds(r.dot) && !record.context.covers(r.dot);
@@ -277,17 +226,6 @@ impl RequestMemory {
     /// Notes that the replies to these decisions have reached their coordinators.
     pub fn confirm(&mut self, ids: &[u128]) {
         self.unconfirmed.forget(ids);
-    }
-
-    /// Notes that these requests on strong keys will not be retried.
-    pub fn confirm_receipts(&mut self, ids: &[u128]) {
-        for id in ids {
-            self.confirmed_receipts.add(*id, ());
-        }
-    }
-
-    pub fn is_receipt_confirmed(&self, id: u128) -> bool {
-        self.confirmed_receipts.of(id).is_some()
     }
 
     /// Whether a keyed write was decided or received here within [`LATE_AFTER`].

@@ -4,7 +4,6 @@ mod claim;
 mod decide;
 #[cfg(test)]
 mod laws;
-mod lock;
 mod memory;
 mod refusal;
 mod request;
@@ -15,8 +14,7 @@ pub(crate) mod tests;
 
 pub use claim::{Claim, confirm};
 pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
-pub use lock::{IntentStep, LockCall, LockHolder, LockStep};
-pub use memory::{KeyedWrite, RequestMemory, WriteArrival};
+pub use memory::{RequestMemory, WriteArrival};
 pub use refusal::{RefusalKind, WriteRefusal};
-pub use request::{DecideRequest, PriorRead, StrongCall, WriteConditions, WriteKind, WriteOp};
+pub use request::{DecideRequest, PriorRead, WriteConditions, WriteKind, WriteOp};
 pub use retries::Moment;

@@ -2,13 +2,10 @@
 
 use bytes::Bytes;
 
-use super::lock::{IntentStep, LockCall, LockStep};
 use crate::dynamo::command::KeyCommand;
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::{
     Body, Condition, Edit, LONG_REQUEST_STEPS, ONLY_EXPIRED, OtherValues, State, ValueChange,
 };
-use crate::dynamo::version::Term;
 use crate::dynamo::version::{Clock, Context, Reason, RequestId};
 
 /// What a write does.
@@ -54,8 +51,6 @@ pub struct DecideRequest {
     pub read: PriorRead,
     /// Whether the reply may hold only an excerpt of a large record.
     pub takes_excerpt: bool,
-    /// Whether an owner must decide this write even though it has handed over, because no other owner decides it.
-    pub insists: bool,
 }
 
 /// What a coordinator has learned from other owners, so that a stale one decides as a quorum would.
@@ -87,33 +82,10 @@ pub struct WriteConditions {
     /// Set for the removal of a whole key in a batch: the timestamp of the tombstone, or 0. This field
     /// is never sent to another node.
     pub removal_stamp: Option<u64>,
-    /// For a call of a transaction.
-    pub lock: Option<Box<LockCall>>,
     /// Whether the wider limits of an import apply.
     pub restores: bool,
     /// Whether the coordinator needs a [`Claim`](super::Claim), since the owners must confirm the write.
     pub is_exclusive: bool,
-    /// For a strong key.
-    pub strong: Option<Box<StrongCall>>,
-}
-
-/// What the holder of a strong key gets beside the write.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StrongCall {
-    /// The term that the node must hold.
-    pub term: Term,
-    /// The id of the request's [receipt](crate::dynamo::version::Receipt).
-    pub id: u128,
-    /// The number of earlier attempts that a holder may have stored.
-    pub attempt: u32,
-    /// The highest state of other owners that have promised the term, and that form a majority with the holder.
-    pub compared: Option<State>,
-    /// Whether all those owners have that state at first hand.
-    pub is_settled: bool,
-    /// Earlier requests that needed one attempt, and whose receipts may go.
-    pub confirmed: Vec<u128>,
-    /// The holder, if the call goes to another owner that passes it on. This field is not sent.
-    pub relay_to: Option<NodeId>,
 }
 
 impl WriteOp {
@@ -265,41 +237,18 @@ impl DecideRequest {
             remember: None,
             read: PriorRead::Skipped,
             takes_excerpt: false,
-            insists: false,
         }
-    }
-
-    /// See [`LockCall::own_step`].
-    pub fn lock_step(&self) -> Option<&LockStep> {
-        self.terms.lock.as_ref()?.own_step()
-    }
-
-    pub fn intent_step(&self) -> Option<&IntentStep> {
-        self.lock_step()?.intent_step()
-    }
-
-    /// The state that it brings from other owners.
-    pub fn brought(&self) -> Option<&State> {
-        let compared = || self.terms.strong.as_ref()?.compared.as_ref();
-        self.read.state().or_else(compared)
-    }
-
-    /// Whether the peer layer or the store may count on a second delivery being recognised. The coordinator of a
-    /// strong key repeats its calls itself, since the holder must know that they are retries.
-    pub fn may_be_repeated(&self) -> bool {
-        self.op.may_be_repeated() && self.terms.strong.is_none()
     }
 
     /// Whether it is [long](WriteOp::is_long), or brings a state with as many entries.
     pub fn is_long(&self) -> bool {
-        let mut states = self.brought().into_iter();
+        let mut states = self.read.state().into_iter();
         self.op.is_long() || states.any(|it| it.entries.items.len() > LONG_REQUEST_STEPS)
     }
 
     /// The names to decide it on, if it needs no more of a large record.
     pub fn names(&self) -> Option<Vec<&Bytes>> {
-        let needs_no_merge =
-            self.takes_excerpt && self.read.is_summary() || self.lock_step().is_some();
+        let needs_no_merge = self.takes_excerpt && self.read.is_summary();
         needs_no_merge.then(|| self.op.names())?
     }
 
@@ -340,11 +289,9 @@ impl WriteConditions {
     }
 
     /// An expiry of the write, counted from its decision at `now`. Only a write that cannot be decided
-    /// after its answer is counted anew, or a late attempt would outlive what its client was told. The write of a
-    /// strong key takes effect at its decision, whenever that is.
+    /// after its answer is counted anew, or a late attempt would outlive what its client was told.
     pub(super) fn expiry_at(&self, now: u64, expiry: Option<u64>) -> Option<u64> {
-        let is_timely =
-            now > 0 && (self.deadline.is_some() || self.strong.is_some() || self.replaces_all(now));
+        let is_timely = now > 0 && (self.deadline.is_some() || self.replaces_all(now));
         match self.counted_from.filter(|_| is_timely) {
             Some(from) => expiry.map(|expiry| now.saturating_add(expiry.saturating_sub(from))),
             None => expiry,

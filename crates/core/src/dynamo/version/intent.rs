@@ -1,4 +1,4 @@
-//! What transactions on several strong keys leave in a record while they commit (P21).
+//! What transactions on several keys have left in the records of keys that were strong on the ring.
 //!
 //! Each written key first stores an [`Intent`]. One of those keys is the *anchor*, and a single write of the anchor
 //! decides the transaction: it either applies the anchor's intent and leaves a [`AnchorVerdict`], or drops that intent.
@@ -36,12 +36,6 @@ pub struct TransactionMarks {
 }
 
 impl TransactionMarks {
-    /// The oldest transaction that still needs this record.
-    pub fn oldest(&self) -> Option<u128> {
-        let verdict = self.verdicts.first().map(|it| it.id);
-        verdict.or(self.intent.as_ref().map(|it| it.id))
-    }
-
     pub fn has_verdict(&self, id: u128) -> bool {
         self.verdicts.iter().any(|it| it.id == id)
     }

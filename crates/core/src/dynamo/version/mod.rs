@@ -15,7 +15,7 @@ mod stamp;
 pub use clock::Clock;
 pub use context::Context;
 pub use intent::{AnchorVerdict, Intent, TransactionMarks};
-pub use ledger::{Ledger, Precedent, Receipt, receipt_id};
+pub use ledger::Ledger;
 pub(super) use remembered::trim;
 pub use remembered::{Reason, Remembered, RequestId};
 pub use shard_version::ShardVersion;

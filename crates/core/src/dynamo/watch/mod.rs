@@ -21,4 +21,4 @@ pub use commit_log::{CommitLog, LogCursor, LogPosition, NoticeCall, Notices};
 pub use interest::{Interest, prefixes_of};
 pub use rereads::{Reread, Rereads, is_provisional};
 pub use round::{LogPage, RoundCursor, RoundProgress, round_quorum};
-pub use tracked::{SeenState, TrackedKeys};
+pub use tracked::TrackedKeys;

@@ -7,7 +7,7 @@ use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::{ItemSlot, RankQuery, RankSpan, Ranked, ValueType, latest_content};
 use crate::executor::content::holds;
 use crate::executor::working_set::WorkingSet;
-use crate::executor::{OpenKey, OrderedKey, Outcome, SteppedKey, count, ends, run_composite};
+use crate::executor::{OpenKey, OrderedKey, Outcome, SteppedKey, count, run_composite};
 
 impl OrderedKey for Sequence<'_, '_, '_> {
     fn time(&self) -> u64 {
@@ -49,9 +49,6 @@ impl OrderedKey for Sequence<'_, '_, '_> {
 
 impl SteppedKey for Sequence<'_, '_, '_> {
     fn step(&mut self, command: &KeyCommand) -> Outcome<Returned> {
-        if let KeyCommand::ReadEnds(of) = *command {
-            return ends::read(self, of).map(|it| Returned::Ends(it.into()));
-        }
         run_composite(self, command).unwrap_or_else(|| self.run_named(command))
     }
 

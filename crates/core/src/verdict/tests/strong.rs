@@ -31,33 +31,12 @@ fn a_pending_rule_is_shown_at_once_and_is_a_problem_after_a_minute() {
 }
 
 #[test]
-fn a_rule_in_force_is_no_finding_and_is_shown_with_the_takeovers_of_all_members() {
+fn a_rule_in_force_is_no_finding_and_is_shown_in_the_status() {
     let mut ward = Ward::new();
     ward.strong_rule(Strength::Strong);
-    ward.figures[0].strong.takeovers = 2;
-    ward.figures[2].strong.takeovers = 3;
     let verdict = ward.after(3600);
     assert_eq!(verdict.findings, []);
-    assert_eq!(
-        verdict.strong.unwrap(),
-        "strong prefixes: \"lock:\"; 5 takeovers of a partition since the members started"
-    );
-}
-
-#[test]
-fn partitions_without_a_majority_are_a_consequence_and_name_the_silent_owners() {
-    let mut ward = Ward::new();
-    ward.kill(2);
-    for (member, partitions) in [(0, 30), (1, 40)] {
-        ward.figures[member].strong.without_majority = partitions;
-        ward.figures[member].strong.silent = vec![id("n3")];
-    }
-    let verdict = ward.after(5);
-    assert_eq!(
-        verdict.findings[0].consequences[0].text(),
-        "strong keys lack a majority of their owners at n1 and n2: in at least 40 partitions, their reads and writes get \
-         503 or TRYAGAIN until enough of these owners take part again: n3"
-    );
+    assert_eq!(verdict.strong.unwrap(), "strong prefixes: \"lock:\"");
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Batches and their replies as bytes. Fields with their default value are left out.
 
 mod change;
-mod strong;
 
 use std::time::Duration;
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -102,7 +103,6 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     match op.set {
         OwnerSet::Current => {}
         OwnerSet::Incoming => map.flag("incoming", true),
-        OwnerSet::Strong => map.flag("strong", true),
         OwnerSet::Fallback(MemberNumber(owner)) => map.number("stands_for", u64::from(owner)),
     }
     let left = u64::try_from(op.left.as_millis()).unwrap_or(u64::MAX);
@@ -115,6 +115,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     write_claimant(&mut map, op.claimant);
     match &op.action {
         Action::Read(Wanted::Whole) => {}
+        Action::Refused => map.flag("strong", true),
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
         Action::Read(Wanted::Ranks(names, queries)) => map.value("ranks", (names, queries)),
         Action::Read(Wanted::Samples(names, samples)) => map.value("samples", (names, samples)),
@@ -130,7 +131,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
 fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
     let (mut key, mut left, mut trace, mut room) = (None, None, None, None);
     let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read(Wanted::Whole));
-    let mut strong = false;
+    let mut is_refused = false;
     let mut has_allowance = false;
     let mut claimant = None;
     input.map(|input, name| {
@@ -139,7 +140,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"claimant" => claimant = Some(read_claimant(input)?),
             b"key" => key = Some(input.bytes()?),
             b"incoming" => incoming = input.flag()?,
-            b"strong" => strong = input.flag()?,
+            b"strong" => is_refused = input.flag()?,
             b"stands_for" => stands_for = input.value()?,
             b"left_ms" => left = Some(Duration::from_millis(input.number()?)),
             b"trace" => trace = TraceId::new(input.text()?),
@@ -161,7 +162,9 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,
             b"base" => action = input.flag().map(|_| Action::Read(Wanted::Base))?,
             b"state" => action = Action::Write(message.slice_ref(input.bytes()?)),
-            b"mint" => action = Action::Decide(read_request_to_decide(input, message)?.into()),
+            // Its commands may be unknown here.
+            b"mint" if is_refused => input.skip()?,
+            b"mint" => action = read_request_to_decide(input, message)?,
             _ => input.skip()?,
         }
         Decoded::Ok(())
@@ -173,7 +176,6 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
         set: match (stands_for, incoming) {
             (Some(owner), _) => OwnerSet::Fallback(MemberNumber(owner)),
             (None, true) => OwnerSet::Incoming,
-            (None, false) if strong => OwnerSet::Strong,
             (None, false) => OwnerSet::Current,
         },
         left: left.ok_or(Malformed)?,
@@ -181,7 +183,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
         room,
         has_allowance,
         claimant,
-        action,
+        action: if is_refused { Action::Refused } else { action },
     })
 }
 
@@ -206,9 +208,6 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     map.flag("exact", write.exact);
     if write.terms.condition != Condition::Any {
         map.value("condition", &write.terms.condition);
-    }
-    if let Some(lock) = &write.terms.lock {
-        map.value("lock", lock);
     }
     map.number("replaces_until", write.terms.replaces_until);
     map.number("deadline", write.terms.deadline);
@@ -235,16 +234,12 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     map.flag("excerpt", write.takes_excerpt);
     map.flag("restores", write.terms.restores);
     map.flag("exclusive", write.terms.is_exclusive);
-    map.flag("insists", write.insists);
-    if let Some(call) = &write.terms.strong {
-        strong::write(map.map("strong"), call);
-    }
 }
 
-fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
+fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Action> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
     let (mut value, mut expires, mut change, mut media) = (None, None, None, None);
-    let (mut exact, mut remember, mut doubtful, mut insists) = (false, false, false, false);
+    let (mut exact, mut remember, mut doubtful, mut is_refused) = (false, false, false, false);
     let (mut terms, mut read, mut takes_excerpt) =
         (WriteConditions::default(), PriorRead::Skipped, false);
     input.map(|input, name| {
@@ -253,7 +248,6 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"seen" => seen = Some(decode_clock(&message.slice_ref(input.bytes()?))?),
             b"exact" => exact = input.flag()?,
             b"condition" => terms.condition = input.value()?,
-            b"lock" => terms.lock = Some(input.value()?),
             b"replaces_until" => terms.replaces_until = Some(input.number()?),
             b"counted_from" => terms.counted_from = Some(input.number()?),
             b"deadline" => terms.deadline = Some(input.number()?),
@@ -261,6 +255,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"expires" => expires = Some(input.number()?),
             b"media" => media = Some(message.slice_ref(input.bytes()?)),
             b"change" => change = Some(WriteOp::Change(change::read(input, message)?.into())),
+            b"commands" if is_refused => input.skip()?,
             b"commands" => change = Some(WriteOp::Commands(input.value()?)),
             b"request" => id = input.bytes()?.try_into().ok().map(u128::from_be_bytes),
             b"fingerprint" => fingerprint = Some(input.number()?),
@@ -273,14 +268,16 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"compared" => read = PriorRead::Compared(decode_context(input.bytes()?)?),
             b"excerpt" => takes_excerpt = input.flag()?,
             b"exclusive" => terms.is_exclusive = input.flag()?,
-            b"insists" => insists = input.flag()?,
             b"restores" => terms.restores = input.flag()?,
-            b"strong" => terms.strong = Some(strong::read(input, message)?.into()),
+            b"lock" | b"strong" => is_refused = input.skip().map(|()| true)?,
             _ => input.skip()?,
         }
         Decoded::Ok(())
     })?;
-    Ok(DecideRequest {
+    if is_refused {
+        return Ok(Action::Refused);
+    }
+    Ok(Action::Decide(Arc::new(DecideRequest {
         op: match kind.ok_or(Malformed)? {
             WriteKind::Change => change.ok_or(Malformed)?,
             kind @ (WriteKind::Create | WriteKind::Put | WriteKind::Delete) => {
@@ -301,8 +298,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
         },
         read,
         takes_excerpt,
-        insists,
-    })
+    })))
 }
 
 /// Results and faults share one set of names, the verdicts.
@@ -312,14 +308,6 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Err(Fault::NoRoom(bytes)) => {
             map.value("bytes", bytes);
             ("no_room", None)
-        }
-        Err(Fault::Forgotten(second)) => {
-            map.value("second", second);
-            ("forgotten", None)
-        }
-        Err(Fault::Locked(why)) => {
-            map.value("lock", why);
-            ("locked", None)
         }
         Err(Fault::Huge(of)) => {
             map.value("type", of);
@@ -372,15 +360,14 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock, mut number) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
-    let (mut lock, mut of, mut claimant, mut objection) = (None, None, None, None);
+    let (mut of, mut claimant, mut objection) = (None, None, None);
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
             b"state" => state = Some(part_of(message, input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.number()?.try_into().or(Err(Malformed))?,
-            b"bytes" | b"second" => number = input.value()?,
-            b"lock" => lock = Some(input.value()?),
+            b"bytes" => number = input.value()?,
             b"type" => of = Some(input.value()?),
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
@@ -418,11 +405,11 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             let refusal = RefusalKind::RequestReused.into();
             Done::Decide(DecideReply::Refused(refusal, state.unwrap_or_default()))
         }
-        b"locked" => return Ok(Err(Fault::Locked(lock.ok_or(Malformed)?))),
+        // An owner of release 0.7.0 has applied nothing, and leaves the write to the next one.
+        b"locked" | b"handed_over" => return Ok(Err(Fault::Unreachable)),
         b"huge" => return Ok(Err(Fault::Huge(of.ok_or(Malformed)?))),
         b"objects" => return Ok(Err(Fault::Objects(objection.ok_or(Malformed)?))),
         b"no_room" => return Ok(Err(Fault::NoRoom(number))),
-        b"forgotten" => return Ok(Err(Fault::Forgotten(number))),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Action, DecideReply, Done, Op};
 use crate::dynamo::command::Returned;
 use crate::dynamo::record::{RankQuery, Wanted};
-use crate::dynamo::update::{DecideRequest, IntentStep, LockStep};
+use crate::dynamo::update::DecideRequest;
 use crate::limits::VALUE_BYTES;
 use crate::wire::state::{has_many_entries, size_hint};
 
@@ -15,17 +15,7 @@ const LONG_RECORD_BYTES: usize = VALUE_BYTES + VALUE_BYTES / 4;
 
 /// About how many bytes the values of a write to decide take.
 pub fn request_size(write: &DecideRequest) -> usize {
-    if let Some(LockStep::Resolve {
-        read: Some(read), ..
-    }) = write.lock_step()
-    {
-        return write.op.size() + read.len();
-    }
-    if let Some(IntentStep::Commit { others, .. }) = write.intent_step() {
-        return others.iter().map(|key| 4 + key.len()).sum::<usize>()
-            + write.brought().map_or(0, size_hint);
-    }
-    write.op.size() + write.brought().map_or(0, size_hint)
+    write.op.size() + write.read.state().map_or(0, size_hint)
 }
 
 impl Op {
@@ -34,6 +24,7 @@ impl Op {
         let has_room_for_long = self.room > Some(LONG_RECORD_BYTES);
         match &self.action {
             Action::Read(wanted) => has_room_for_long || wanted.many_names().is_some(),
+            Action::Refused => false,
             Action::Write(state) => has_many_entries(state),
             Action::Decide(write) => has_room_for_long || write.is_long(),
         }
@@ -56,7 +47,8 @@ impl Action {
                     .chain(queries.iter().map(RankQuery::size))
                     .sum::<usize>()
             }
-            Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context | Wanted::Base) => 64,
+            Self::Refused
+            | Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context | Wanted::Base) => 64,
             Self::Read(Wanted::Part(after)) => 64 + after.len(),
             Self::Write(state) => 64 + state.len(),
             Self::Decide(write) => 256 + request_size(write),

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use crate::dynamo::quorum::Fault;
+use crate::wire::peer::{Action, Batch, BatchReply, Op};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -85,6 +87,56 @@ impl Frozen {
         for (n, value) in values.into_iter().enumerate() {
             self.is_encoded(&format!("{name}-{n}"), &value, &encode, &decode);
         }
+    }
+
+    /// Removes the line of this name, or those that are numbered.
+    pub(super) fn take(&mut self, name: &str) -> Vec<Bytes> {
+        let is_named = |line: &str| {
+            line == name
+                || line
+                    .rsplit_once('-')
+                    .is_some_and(|it| it.0 == name && it.1.parse::<u8>().is_ok())
+        };
+        let lines = Vec::from_iter(
+            self.unused
+                .extract_if(.., |line, _| is_named(line))
+                .map(|it| it.1),
+        );
+        assert!(!lines.is_empty(), "no line is named {name}");
+        lines
+    }
+
+    /// Leaves out messages that this program neither sends nor gets.
+    pub(super) fn are_gone(&mut self, names: &str) {
+        names.split(' ').for_each(|name| drop(self.take(name)));
+    }
+
+    /// Checks that each of these batches is read as one operation that this program refuses.
+    pub(super) fn are_refused(&mut self, name: &str) {
+        for line in self.take(name) {
+            assert!(matches!(
+                &Batch::decode(&line).unwrap().ops[..],
+                [Op {
+                    action: Action::Refused,
+                    ..
+                }]
+            ));
+        }
+    }
+
+    /// Checks that each of these replies sends a write on to the next owner.
+    pub(super) fn are_declined(&mut self, name: &str) {
+        for line in self.take(name) {
+            assert!(matches!(
+                &BatchReply::decode(&line).unwrap().results[..],
+                [Err(Fault::Unreachable)]
+            ));
+        }
+    }
+
+    /// Reads messages that have fields which this program ignores.
+    pub(super) fn read<T: DeserializeOwned>(&mut self, name: &str) -> Vec<T> {
+        self.take(name).iter().map(unpack).collect()
     }
 
     pub(super) fn assert_all_used(self) {

@@ -7,16 +7,14 @@ use super::batches::decide_with;
 use super::frozen::Frozen;
 use super::records::NOW;
 use super::sites::envelope;
-use crate::dynamo::eviction::{CacheFigures, CacheRefusal};
 use crate::dynamo::fixture::{id, member, owned_by};
-use crate::dynamo::handover::{DeciderMode, HandoverCall, HandoverReply, HandoverStep};
-use crate::dynamo::key::Partition;
-use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{CacheRule, Change, Level, PlanError, Ring};
-use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
+use crate::dynamo::update::WriteOp;
+use crate::dynamo::usage::CacheRefusal;
 use crate::dynamo::usage::{UsageQuery, UsageReport, UsageSum};
 use crate::dynamo::watch::{LogPage, Notices};
 use crate::wire::figures::Figures;
+use crate::wire::peer::Batch;
 use crate::wire::removal::{CompareCall, FlushCall, FlushCursor, FlushReply};
 use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::rounds::{CopiesCall, CursorToken, LogAnswer, MergedStates, OwnCopies};
@@ -28,7 +26,7 @@ fn the_messages_of_0_6_0_are_frozen() {
     let file = include_str!("../../../../../tests/golden/messages-0.6.0.txt");
     let mut frozen = Frozen::new(file);
     writes(&mut frozen);
-    handovers(&mut frozen);
+    frozen.are_gone("handover-call handover-reply cache-figures decide-0");
     rules(&mut frozen);
     removals(&mut frozen);
     rounds(&mut frozen);
@@ -43,19 +41,15 @@ pub(super) fn of<T: DeserializeOwned>(fields: &Value) -> T {
 
 fn writes(frozen: &mut Frozen) {
     let nothing = || WriteOp::Commands(Vec::new());
-    let (age, attempt) = ((NOW, 1), 2);
-    let holder = LockHolder { age, attempt };
-    let steps = [
-        LockStep::TakeFree { most_bytes: 8192 },
-        LockStep::Apply { at: NOW },
-    ];
-    let lock = |step| Some(LockCall::new(holder, step));
-    let calls = steps.map(|step| decide_with(nothing(), |it| it.terms.lock = lock(step)));
-    frozen.batches("lock", calls);
-    let insists = decide_with(nothing(), |it| it.insists = true);
+    frozen.are_refused("lock");
     let restores = decide_with(nothing(), |it| it.terms.restores = true);
-    frozen.batches("decide", [insists, restores]);
-    frozen.replies("handed-over", [Err(Fault::HandedOver)]);
+    frozen.is_encoded(
+        "decide-1",
+        &restores,
+        |it| it.encode().into(),
+        |it| Batch::decode(it).unwrap(),
+    );
+    frozen.are_declined("handed-over");
     let questions = [
         SiteQuestion::Contexts(vec!["k".into()]),
         SiteQuestion::Patch("k".into(), "state".into(), vec![u64::MAX]),
@@ -63,39 +57,6 @@ fn writes(frozen: &mut Frozen) {
     frozen.are("site-call", questions.map(|it| SiteCall(envelope(), it)));
     let contexts = SiteAnswer::Contexts(vec!["context".into()]);
     frozen.is("site-reply", &SiteReply(None, Ok(contexts)));
-}
-
-fn handovers(frozen: &mut Frozen) {
-    let partitions = Partition::all().step_by(100).collect();
-    let writes = vec![of(&json!([1, [2, 3], [4, 5, 6]]))];
-    let steps = [
-        HandoverStep::Ask,
-        HandoverStep::Claim,
-        HandoverStep::Pause(partitions),
-        HandoverStep::Collect {
-            partitions,
-            stops: true,
-        },
-        HandoverStep::Keep(writes.clone()),
-    ];
-    let call = |step| HandoverCall {
-        from: id("n1"),
-        step,
-    };
-    frozen.are("handover-call", steps.map(call));
-    let modes = [
-        DeciderMode::Starting,
-        DeciderMode::Deciding,
-        DeciderMode::Stopped,
-    ];
-    let reply = |mode| HandoverReply {
-        is_done: true,
-        mode,
-        epoch: 7,
-        stopped: [id("n2")].into(),
-        writes: writes.clone(),
-    };
-    frozen.are("handover-reply", modes.map(reply));
 }
 
 fn rules(frozen: &mut Frozen) {
@@ -185,29 +146,21 @@ fn reports(frozen: &mut Frozen) {
         ..UsageReport::default()
     };
     frozen.is("usage", &usage);
-    let cache = CacheFigures {
-        partitions: 1,
-        keys: 2,
-        bytes: 3,
-        tombstone_bytes: 4,
-        permanent_bytes: 0,
-    };
-    frozen.is("cache-figures", &cache);
-    let refusals = [CacheRefusal::Overfull, CacheRefusal::Tombstones];
-    frozen.are("cache-refusal", refusals);
+    assert_eq!(
+        frozen.read::<CacheRefusal>("cache-refusal"),
+        [CacheRefusal::Overfull; 2]
+    );
     let figures =
         json!({"free_bytes": 1, "unconfirmed": {"n2": 2}, "troubles": ["full"], "stopping": true});
     frozen.is("figures", &of::<Figures>(&figures));
     let waits = SlowWaits {
         admission_us: 1,
-        lock_us: 2,
         deciding_owner_us: 3,
         replicas_us: 4,
         slowest_node: Some("n2".into()),
     };
-    let slow = SlowRequest {
-        waits: Some(waits),
-        ..SlowRequest::default()
-    };
-    frozen.is("slow-request", &slow);
+    assert_eq!(
+        frozen.read::<SlowRequest>("slow-request")[0].waits,
+        Some(waits)
+    );
 }

@@ -2,31 +2,25 @@
 
 use serde_json::{Value, json};
 
-use super::batches::{applied, batch, decide_with};
+use super::batches::batch;
 use super::frozen::Frozen;
-use super::records::{NOW, empty, excerpt};
+use super::records::{NOW, excerpt};
 use super::release_0_6::of;
 use crate::dynamo::command::{KeyCommand, Returned};
-use crate::dynamo::coordinator::CopyHeader;
-use crate::dynamo::eviction::{CacheFigures, UsePage};
 use crate::dynamo::fixture::{member, owned_by};
-use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{State, ValueType, Wanted};
-use crate::dynamo::ring::{Change, Level, OwnerSet, PlanError, Ring};
-use crate::dynamo::terms::{Fitness, RuleProgress, TermCall, TermReport, TermTable};
-use crate::dynamo::update::{IntentStep, LockCall, LockHolder, LockStep, StrongCall, WriteOp};
-use crate::dynamo::version::{
-    AnchorVerdict, Intent, Ledger, Receipt, Term, WriteStamp, receipt_id,
-};
+use crate::dynamo::record::{ValueType, Wanted};
+use crate::dynamo::ring::{Change, Level, PlanError, Ring};
+use crate::dynamo::version::{Term, WriteStamp};
+use crate::executor::former::decode_effects;
 use crate::wire::events::ClusterEvent;
 use crate::wire::figures::Figures;
 use crate::wire::peer::Action;
+use crate::wire::peer::{Batch, BatchReply};
 use crate::wire::pulls::{KeyPullCall, KeyPullReply};
 use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::rounds::FlushRecord;
 use crate::wire::state::{decode_state_or_excerpt, encode_state};
-use crate::wire::strong::{RelayCall, encode_copy, encode_effects, encode_receipt};
 use crate::wire::top::{BusyQueue, NamedClient};
 
 const TERM: Term = Term { era: 2, number: 3 };
@@ -39,9 +33,12 @@ const STAMP: WriteStamp = WriteStamp {
 fn the_messages_of_0_7_0_are_frozen() {
     let file = include_str!("../../../../../tests/golden/messages-0.7.0.txt");
     let mut frozen = Frozen::new(file);
-    rules_and_terms(&mut frozen);
+    rules(&mut frozen);
     strong_writes(&mut frozen);
-    transactions(&mut frozen);
+    frozen.are_refused("intent");
+    frozen.are_gone(
+        "term-call term-report fitness rule-progress copy relay-call cache-figures use-page",
+    );
     lists(&mut frozen);
     streams(&mut frozen);
     results(&mut frozen);
@@ -60,7 +57,7 @@ fn commands(values: &Value, command: impl Fn(&Value) -> Value) -> Vec<KeyCommand
         .collect()
 }
 
-fn rules_and_terms(frozen: &mut Frozen) {
+fn rules(frozen: &mut Frozen) {
     let mut ring = owned_by(&["n1"], None);
     ring.members = vec![member("n1")];
     (ring.membership.level, ring.membership.generation) = (Level::Strong, 2);
@@ -84,132 +81,28 @@ fn rules_and_terms(frozen: &mut Frozen) {
         PlanError::CacheAmongStrong("a".into()),
     ];
     frozen.are("plan-error", errors);
-    let table = |step| {
-        Partition::all()
-            .step_by(step)
-            .map(|it| (it, TERM))
-            .collect::<TermTable>()
-    };
-    frozen.is(
-        "term-call",
-        &TermCall {
-            epoch: 7,
-            begun: table(100),
-            asked: table(200),
-        },
-    );
-    let report = TermReport {
-        epoch: 7,
-        promises: table(100),
-        begun: table(200),
-        abstains: Partition::all().take(1).collect(),
-        declines: Partition::all().take(2).collect(),
-        fitness: Fitness::Full,
-        progress: RuleProgress::Moving,
-        keys_with_siblings: 1,
-    };
-    frozen.is("term-report", &report);
-    frozen.is(
-        "fitness",
-        &of::<Vec<Fitness>>(&json!(["fit", "handed_over", "full", "stalled"])),
-    );
-    let steps = json!([
-        "begun",
-        "moving",
-        "recovering",
-        "hinting",
-        "delivered",
-        "compared"
-    ]);
-    frozen.is("rule-progress", &of::<Vec<RuleProgress>>(&steps));
 }
 
 fn strong_writes(frozen: &mut Frozen) {
-    let id = receipt_id(NOW, 5);
-    let call = StrongCall {
-        term: TERM,
-        id,
-        attempt: 1,
-        compared: Some(excerpt()),
-        is_settled: true,
-        confirmed: vec![id + 1],
-        relay_to: None,
-    };
-    let mut write = decide_with(WriteOp::Delete, |it| it.terms.strong = Some(call.into()));
-    (write.ops[0].set, write.ops[0].has_allowance) = (OwnerSet::Strong, true);
-    frozen.batches("strong-write", [write]);
-    let faults = [
-        Fault::Fenced,
-        Fault::Uncompared,
-        Fault::Forgotten(9),
-        Fault::Abandoned,
-        Fault::Huge(ValueType::List),
-        Fault::Pulling,
-    ];
-    frozen.replies("fault", faults.map(Err));
-    let header = CopyHeader {
-        promise: TERM,
-        stamp: STAMP,
-        is_first_hand: true,
-    };
-    frozen.is("copy", &encode_copy(header, Some(b"state")));
-    frozen.is(
-        "relay-call",
-        &of::<RelayCall>(&json!({"to": "n2", "batch": "batch", "left_ms": 5})),
-    );
-    let reply = &encode_receipt(&applied(&empty(), vec![Returned::Number(1)]));
-    let mut ledger = Ledger::default().next(
-        STAMP,
-        Some(Receipt {
-            id,
-            attempt: 1,
-            reply,
-        }),
-        NOW,
-        |_| false,
-    );
-    let effects = encode_effects(&[KeyCommand::Delete]);
-    ledger.marks.intent = Some(Intent {
-        id,
-        anchor: "a".into(),
-        at: NOW,
-        effects,
-    });
-    ledger.marks.verdicts = vec![AnchorVerdict {
-        id,
-        others: vec!["b".into()],
-    }];
-    (ledger.horizon, ledger.marks.aborts) = (id - 1, 2);
-    let state = State {
-        ledger: Some(ledger.into()),
-        ..empty()
-    };
-    frozen.is_encoded("ledger", &state, encode_state, |it| {
-        decode_state_or_excerpt(it).unwrap()
-    });
-}
-
-fn transactions(frozen: &mut Frozen) {
-    let steps = json!([
-        {"check": {"version": 1}},
-        {"prepare": {"id": 5, "anchor": "a", "at": NOW, "version": 1, "finished": [6]}},
-        {"commit": {"id": 5, "others": ["b"], "unlocks": true}},
-        {"end": {"id": 5, "applies": true}}, {"abort": {"id": 5}}, "inspect", {"forget": [5]},
-    ]);
-    let holder = LockHolder {
-        age: (NOW, 1),
-        attempt: 2,
-    };
-    let call = |step| {
-        let mut call = LockCall::new(holder, LockStep::Intent(step));
-        call.script_time = NOW * 1000;
-        decide_with(WriteOp::Commands(Vec::new()), |it| {
-            it.terms.lock = Some(call);
-        })
-    };
-    frozen.batches(
-        "intent",
-        of::<Vec<IntentStep>>(&steps).into_iter().map(call),
+    frozen.are_refused("strong-write");
+    frozen.are_gone("fault-0 fault-1 fault-2 fault-3");
+    for (name, fault) in [
+        ("fault-4", Fault::Huge(ValueType::List)),
+        ("fault-5", Fault::Pulling),
+    ] {
+        assert!(
+            matches!(&BatchReply::decode(&frozen.take(name)[0]).unwrap().results[..], [Err(it)] if *it == fault)
+        );
+    }
+    let stored = frozen.take("ledger").remove(0);
+    let state = decode_state_or_excerpt(&stored).unwrap();
+    assert_eq!((state.stamp(), encode_state(&state)), (STAMP, stored));
+    let (ledger, intent) = (state.ledger.as_ref().unwrap(), state.intent().unwrap());
+    assert!(ledger.marks.has_verdict(intent.id));
+    assert_eq!((&intent.anchor[..], intent.at), (&b"a"[..], NOW));
+    assert_eq!(
+        decode_effects(&intent.effects),
+        Some(vec![KeyCommand::Delete])
     );
 }
 
@@ -219,14 +112,14 @@ fn lists(frozen: &mut Frozen) {
         {"push": {"end": "left", "values": ["a"], "needs_list": true, "seed": 1}},
         {"insert": {"side": "right", "pivot": "a", "value": "b", "seed": 1}},
         {"set": [1, "a"]}, {"pop": ["left", 2]}, {"take": ["right", 2]}, {"remove": [-1, "a"]}, {"trim": [1, -2]},
-        {"settle": [{"names": ["a"], "until": NOW, "is_confirmed": true}]},
+
     ]);
     frozen.commands("list", commands(&all, |it| json!({"list": it})));
-    let others = json!([
-        {"read_ends": "list"}, {"read_ends": "stream"}, {"raise": {"ranks": [[1, 2]], "merges_dense": true}},
-        {"read_sample": {"slice": {"cursor": 1, "count": 2}}},
-    ]);
-    frozen.commands("command", commands(&others, Value::clone));
+    frozen.are_gone("list-11 command-0 command-1");
+    for name in ["command-2", "command-3"] {
+        let line = frozen.take(name).remove(0);
+        assert_eq!(Batch::decode(&line).unwrap().encode(), line);
+    }
 }
 
 fn streams(frozen: &mut Frozen) {
@@ -259,13 +152,13 @@ fn streams(frozen: &mut Frozen) {
 
 fn results(frozen: &mut Frozen) {
     let all = json!([
-        {"tree": {"list": ["done", "nothing", "no_list", {"number": 1}, {"map": [{"text": "a"}, "done"]}]}},
-        {"taken": {"elements": {"text": "a"}, "undo": {"names": ["a"], "until": NOW, "is_confirmed": false}}},
-        {"ends": {"of": "list", "known": [["a", "b"], ["c", null]], "gap": ["d", "e"], "hidden": 2}},
-        {"content": {"value": {"ordered": ["stream", [["a", "b"]]]}, "at_once": 2}},
-        {"refused": "no_key"}, {"refused": "no_group"}, {"refused": {"stated": "ERR a"}},
+    {"tree": {"list": ["done", "nothing", "no_list", {"number": 1}, {"map": [{"text": "a"}, "done"]}]}},
     ]);
     frozen.returned("returned", of::<Vec<Returned>>(&all));
+    frozen.are_gone("returned-1 returned-2");
+    for line in frozen.take("returned") {
+        assert_eq!(BatchReply::decode(&line).unwrap().encode(), line);
+    }
 }
 
 fn huge_keys(frozen: &mut Frozen) {
@@ -293,30 +186,20 @@ fn huge_keys(frozen: &mut Frozen) {
 }
 
 fn reports(frozen: &mut Frozen) {
-    let symptom = json!({"kind": "orders_displaced", "subject": "n1", "severity": "notice", "amount": 1, "detail": "a",
-        "age_ms": 2, "ended_ms_ago": 3});
-    let strong = json!({"held": 1, "takeovers": 2, "without_majority": 3, "silent": ["n2"], "waiting_for": ["a"],
-        "keys_with_siblings": 4, "pulls": 5});
-    frozen.is(
-        "figures",
-        &of::<Figures>(&json!({"symptoms": [symptom], "strong": strong})),
+    let figures = frozen.read::<Figures>("figures").remove(0);
+    assert_eq!(
+        (figures.strong.keys_with_siblings, figures.strong.pulls),
+        (4, 5)
+    );
+    assert_eq!(
+        figures.symptoms.unwrap()[0].kind.as_str(),
+        "orders_displaced"
     );
     let event = json!({"time_ms": NOW, "node": "n1", "group": "change", "action": "a", "members": ["n2"], "text": "b",
         "by": {"token": "c", "address": "d"}, "epochs": [1, 2], "private": {"prefix": "e", "text": "f"}});
     frozen.is("event", &of::<ClusterEvent>(&event));
     let flush = json!({"time_ms": NOW, "command": "FLUSHDB", "prefix": "redis/0/", "token": "a"});
     frozen.is("flush", &of::<FlushRecord>(&flush));
-    frozen.is(
-        "cache-figures",
-        &CacheFigures {
-            permanent_bytes: 1,
-            ..CacheFigures::default()
-        },
-    );
-    frozen.is(
-        "use-page",
-        &of::<UsePage>(&json!({"buckets": 1, "slots": "a"})),
-    );
     frozen.is(
         "busy-queue",
         &of::<BusyQueue>(&json!({"key": "k", "commands": 1, "waiting": 2})),

@@ -156,6 +156,7 @@ fn answers(frozen: &mut Frozen) {
 pub(super) fn invitation(stage: SiteStage) -> Invitation {
     Invitation {
         answering: std::collections::BTreeSet::new(),
+        opening: [].into(),
         from: id("east"),
         stage,
         list: linking().list,
@@ -205,7 +206,6 @@ fn home_calls(frozen: &mut Frozen) {
         request: has_options.then_some(REQUEST),
         remember: has_options,
         accepts_excerpt: has_options,
-        lock: None,
         restores: false,
         ignores_rules: false,
         has_allowance: false,

@@ -184,7 +184,6 @@ async fn a_transfer_that_waits_for_unreachable_owners_does_not_pull_from_the_oth
         ring: view.ring.as_deref().unwrap(),
         partition: moving(),
         report: &|_| (),
-        may_read: &|_| true,
     };
     let mut passes = Passes::new();
     let mut attempt = async || {

@@ -9,7 +9,7 @@ use super::*;
 use crate::actors::view::replica::{Ahead, UnsyncedNotice};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::{Edit, MAX_WRITERS_UNSYNCED, SlotEdit, ValueType};
-use crate::dynamo::update::{LockCall, LockHolder, LockStep, PriorRead};
+use crate::dynamo::update::PriorRead;
 use crate::dynamo::watch::{Interest, NoticeCall};
 use crate::testing::fake::settle;
 
@@ -108,25 +108,6 @@ async fn p2_a_state_that_is_known_is_acknowledged_only_once_it_is_on_the_disk() 
         Some(Ok(())),
         "not after the later batch"
     );
-}
-
-#[actix::test]
-async fn a_lock_is_granted_during_a_sync_unless_its_record_waits_for_that() {
-    tokio::time::pause();
-    let (_, run) = started().await;
-    put_early(&run, "new").await.unwrap();
-    let take = |name| {
-        let mut call = put(name, "", Clock::default());
-        let (age, attempt, step) = ((1, 1), 0, LockStep::Take { most_bytes: 1000 });
-        let holder = LockHolder { age, attempt };
-        call.edit().op = WriteOp::Commands(Vec::new());
-        call.edit().terms.lock = Some(LockCall::new(holder, step));
-        remote(call)
-    };
-    let (mut free, mut held) = (ask(&run, take("k")).await, ask(&run, take("new")).await);
-    assert!(answer(&mut free).unwrap()[0].is_ok() && !held.is_finished());
-    sync(&run).await;
-    assert!(answer(&mut held).unwrap()[0].is_ok());
 }
 
 #[actix::test]

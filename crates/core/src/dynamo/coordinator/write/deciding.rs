@@ -39,10 +39,6 @@ pub(super) struct Deciders {
     slots: OwnerSlots,
     /// The reachable owners, the preferred one last.
     untried: Vec<NodeId>,
-    /// The owners that have declined to decide the write because they are starting or stopping. `insisted` counts how
-    /// many of these owners were asked a second time.
-    handed_over: Vec<NodeId>,
-    insisted: usize,
     /// Owners that seem unreachable. They are tried when no fallback is left.
     last_resort: Vec<NodeId>,
     /// Whether an owner was too busy to decide.
@@ -52,16 +48,12 @@ pub(super) struct Deciders {
 impl Deciders {
     /// Picks the next node to decide the write.
     ///
-    /// The order is: a reachable owner, an owner that has handed over, a fallback, an owner that seems unreachable.
+    /// The order is: a reachable owner,  a fallback, an owner that seems unreachable.
     /// `lacks_value` means that a fallback would decide as if the key were absent. In that case no fallback replaces an
     /// owner that is merely busy.
     fn next(&mut self, node: &impl Knowledge, lacks_value: bool) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
             return Some(ReplicaTarget::home(owner));
-        }
-        if let Some(owner) = self.handed_over.get(self.insisted) {
-            self.insisted += 1;
-            return Some(ReplicaTarget::home(owner.clone()));
         }
         let vacant = self.slots.quorum.vacancy().cloned();
         let vacant = vacant.filter(|_| !(lacks_value && self.has_busy_owner));
@@ -83,9 +75,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let Some(ring) = self.write.view.ring_to_serve().cloned() else {
             return self.fail(Failure::NotServing);
         };
-        if ring.is_strong(self.write.operation.key.as_bytes()) {
-            return self.reroute();
-        } else if ring.has_given_up(self.write.operation.key.as_bytes()) {
+        if ring.has_given_up(self.write.operation.key.as_bytes()) {
             return self.fail(Failure::Moved);
         }
         let (operation, node) = (&self.write.operation, self.node);
@@ -109,8 +99,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.ask_next(Deciders {
             slots,
             untried,
-            handed_over: Vec::new(),
-            insisted: 0,
             last_resort,
             has_busy_owner: false,
         })
@@ -140,7 +128,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
             (_, None) => return self.fail(slots.failure(slots.quorum.shortfall(), Applied::No)),
             (_, Some(decider)) => decider,
         };
-        write.insists = candidates.handed_over.contains(&decider.node);
         let now = node.elapsed();
         let left = self.write.settings.deadline.saturating_sub(now);
         // After a silent node no other is asked for a change. The rest of its time is for replication.
@@ -167,9 +154,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             epoch: slots.ring.epoch,
             write: Arc::new(write),
             // A quorum of one would gain nothing, and a hint is synced first.
-            is_early: self.write.settings.needed > 1
-                && *decider.owner() == decider.node
-                && !self.changes_nothing(),
+            is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
             until: now + share,
         });
         WritePhase::Deciding(Box::new(Deciding {
@@ -235,14 +220,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         event: WriteEvent,
     ) -> WritePhase {
         let is_own = deciding.decider.node == self.write.view.me;
-        if matches!(event, WriteEvent::Decided(Ok(_)) | WriteEvent::Syncing(_)) {
-            self.note_passed_over(&deciding);
-        }
         match event {
-            WriteEvent::Decided(Err(Fault::Locked(why))) => self.await_unlock(why),
-            WriteEvent::Decided(Ok(DecideReply::Applied(applied))) if self.changes_nothing() => {
-                self.answer_unchanged(applied)
-            }
             WriteEvent::Decided(Ok(DecideReply::Applied(applied))) => {
                 let mut slots = deciding.candidates.slots;
                 slots.record(&deciding.decider, applied.confirmation());
@@ -285,19 +263,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
         }
     }
 
-    fn note_passed_over(&mut self, deciding: &Deciding) {
-        let Deciders {
-            slots, handed_over, ..
-        } = &deciding.candidates;
-        let operation = &self.write.operation;
-        let order = slots.ring.deciders(&slots.placement().owners);
-        for owner in order.take_while(|id| **id != deciding.decider.node) {
-            if operation.is_ordered() && !self.changes_nothing() && !handed_over.contains(owner) {
-                self.out.push(WriteCommand::PassedOver(owner.clone()));
-            }
-        }
-    }
-
     /// A refusal waits until a quorum holds the state that it judged, so that no client is refused
     /// for a value that later reads do not show.
     fn refused(&mut self, slots: OwnerSlots, refused: WriteRefusal, state: Bytes) -> WritePhase {
@@ -333,9 +298,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.plan();
         }
         let is_busy = matches!(fault, Fault::Overloaded | Fault::TimedOut);
-        // Another owner knows nothing of the locks.
-        let stays = self.write.has_waited || self.changes_nothing();
-        if is_busy && (stays || !self.may_replace(std::slice::from_ref(&deciding.decider.node))) {
+        if is_busy && !self.may_replace(std::slice::from_ref(&deciding.decider.node)) {
             let shortfall = deciding.candidates.slots.quorum.shortfall();
             return self.fail(Failure::short_of(shortfall, Applied::No));
         }
@@ -343,12 +306,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let is_owner = *deciding.decider.owner() == deciding.decider.node;
         candidates.has_busy_owner |= is_owner && fault.is_busy();
         candidates.slots.find_fallbacks(self.node);
-        if fault == Fault::HandedOver && !candidates.handed_over.contains(&deciding.decider.node) {
-            // An owner that has handed over still stores the new state, so it counts towards the quorum.
-            candidates.handed_over.push(deciding.decider.node);
-        } else {
-            candidates.slots.record(&deciding.decider, Err(fault));
-        }
+        candidates.slots.record(&deciding.decider, Err(fault));
         if self.write.comparison.is_some() {
             return self.read(Some(candidates));
         }

@@ -96,11 +96,6 @@ pub enum WriteCommand {
     Answer(Result<WriteAnswer, Failure>),
     /// Store a hint for an owner that has missed the write. No event follows.
     Hint(MissedOwner),
-    /// Record that this owner was skipped: a node after it in the order of preference has decided an
-    /// ordered write. No event follows.
-    PassedOver(NodeId),
-    /// Give the write to the coordinator of strong keys, since its key has become one. This replaces the answer.
-    Reroute(Box<super::WriteOperation>),
 }
 
 /// An owner that lacks a write. Its hint does not count for the quorum; it brings the owner up to

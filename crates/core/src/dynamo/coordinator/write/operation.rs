@@ -11,8 +11,7 @@ use crate::dynamo::record::{Body, State, tag_of};
 use crate::dynamo::ring::Ring;
 use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
-    DecideRequest, IntentStep, LockCall, LockHolder, LockStep, PriorRead, RefusalKind, WriteKind,
-    WriteOp, WriteRefusal,
+    DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
 };
 use crate::dynamo::version::{Clock, Reason, RequestId};
 
@@ -37,14 +36,12 @@ pub struct WriteOperation {
     pub remember: bool,
     /// Whether the answer may hold only an excerpt of the record.
     pub accepts_excerpt: bool,
-    /// Makes it the call of a transaction.
-    pub lock: Option<Box<LockCall>>,
     /// Whether the write restores an exported record. Such a record may exceed the usual limits as a result of merges.
     pub restores: bool,
     /// Whether the write ignores expiry rules. The value then keeps the expiry that the write gives it, or has none.
     pub ignores_rules: bool,
-    /// Whether the write may add to its key even when space has run out. A full cache accepts such a write, and a full
-    /// disk accepts it within a small allowance.
+    /// Whether the write may add to its key even when space has run out. A full disk accepts it within
+    /// a small allowance.
     ///
     /// For example, the write to the target of a `RENAME` has this flag, since the source is deleted next.
     pub has_allowance: bool,
@@ -65,30 +62,11 @@ impl WriteOperation {
             ttl_ms: None,
             request: None,
             remember: true,
-            lock: None,
             restores: false,
             ignores_rules: false,
             has_allowance: false,
             may_race: false,
         }
-    }
-
-    /// A step of a strong transaction that needs neither a lock nor new space, and that any node may take.
-    pub fn of_step(key: Key, step: IntentStep) -> Self {
-        Self {
-            lock: Some(LockCall::new(LockHolder::default(), LockStep::Intent(step))),
-            ..Self::new(key, WriteOp::Commands(Vec::new()))
-        }
-    }
-
-    /// See [`LockCall::own_step`].
-    pub fn lock_step(&self) -> Option<&LockStep> {
-        self.lock.as_ref()?.own_step()
-    }
-
-    /// Whether its transaction holds a lock. It must then not queue behind the writes that wait for that.
-    pub fn holds_lock(&self) -> bool {
-        self.lock.as_ref().is_some_and(|call| !call.step.takes())
     }
 
     /// Turns a clock that was read from a counter, a set or a map into its condition.
@@ -121,16 +99,12 @@ impl WriteOperation {
     }
 
     /// Whether it is decided by a time.
-    pub(in crate::dynamo::coordinator) fn needs_time(&self, ring: &Ring) -> bool {
+    pub(super) fn needs_time(&self, ring: &Ring) -> bool {
         self.expiry(ring, 0).is_some()
     }
 
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
-    pub(in crate::dynamo::coordinator) fn fix_expiry(
-        &mut self,
-        ring: &Ring,
-        now: u64,
-    ) -> Option<u64> {
+    pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
         let expires = self.expiry(ring, now);
         let latest = (self.op.change()).and_then(|_| self.under_rule(ring, now, Some(u64::MAX)));
         let given = match &mut self.op {
@@ -160,7 +134,7 @@ impl WriteOperation {
     }
 
     /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
-    pub(in crate::dynamo::coordinator) fn takes_excerpt(&self) -> bool {
+    pub(super) fn takes_excerpt(&self) -> bool {
         self.accepts_excerpt && self.condition == Condition::Any
     }
 
@@ -169,11 +143,8 @@ impl WriteOperation {
     }
 
     /// Only a put with a clock and no condition needs no quorum read. One that may be a repetition
-    /// needs it to find the earlier attempt. A transaction reads when it locks.
+    /// needs it to find the earlier attempt.
     pub(super) fn reads_first(&self) -> bool {
-        if let Some(step) = self.lock_step() {
-            return step.takes();
-        }
         self.op.kind() != WriteKind::Put || self.depends_on_record() || self.request.is_some()
     }
 
@@ -203,7 +174,7 @@ impl WriteOperation {
     pub(super) fn reports_absence(&self) -> bool {
         let may_read = |it: &KeyCommand| it.is_read() || matches!(it, KeyCommand::Lua(_));
         let reads_first = self.op.commands().first().is_some_and(may_read);
-        let is_change = self.op.kind() == WriteKind::Change && self.lock_step().is_none();
+        let is_change = self.op.kind() == WriteKind::Change;
         is_change && (reads_first || !self.op.may_grow())
             || !self.condition.holds(&State::default())
     }
@@ -235,7 +206,7 @@ impl WriteOperation {
 
     /// The write for its deciding owner, after this read at the cluster's time `now`. `anonymous`
     /// identifies it if its client did not.
-    pub(in crate::dynamo::coordinator) fn to_decide(
+    pub(super) fn to_decide(
         &self,
         anonymous: RequestId,
         read: PriorRead,
@@ -256,7 +227,6 @@ impl WriteOperation {
         // Such a condition names the values that a whole value or a delete must replace.
         write.exact = matches!(self.condition, Condition::Exactly(_)) && self.op.change().is_none();
         write.terms.condition = self.condition.clone();
-        write.terms.lock.clone_from(&self.lock);
         write.terms.restores = self.restores;
         write.remember = self.is_remembered().then_some(Reason::Keyed);
         (write.read, write.takes_excerpt) = (read, self.takes_excerpt());

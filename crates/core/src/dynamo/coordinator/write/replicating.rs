@@ -222,10 +222,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
             && self.follow_ring()
             && let Some(ring) = self.write.view.ring.clone()
         {
-            if ring.is_strong(self.write.operation.key.as_bytes()) {
-                // A holder's stamp may replace the state, so no acknowledgement counts any more.
-                return replication.slots.record(target, outcome);
-            }
             // The deciding owner is asked again too, since it must know the new ring.
             replication.slots = OwnerSlots::new(ring, self.write, self.node);
             return self.send_to_all(replication);

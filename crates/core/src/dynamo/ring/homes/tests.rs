@@ -46,6 +46,7 @@ fn join(to: &Ring) -> SiteChange {
         addresses: BTreeMap::new(),
         fence: Fence::default(),
         answering: BTreeSet::new(),
+        opening: [].into(),
     };
     SiteChange::Join(id("us"), invitation)
 }

@@ -69,6 +69,7 @@ fn p17_a_site_that_joins_takes_the_engines_of_the_list() {
             addresses: [].into(),
             fence: Fence::default(),
             answering: [].into(),
+            opening: [].into(),
         };
         let joined = changed(
             &ring(&["b"]).at_level(Level::Shard),
