@@ -200,10 +200,10 @@ fn forecast(cache: &Value) -> String {
     let evicted = match (number(cache, "excess_bytes"), flag(cache, "only_expiring")) {
         (0, _) => "nothing will be evicted now".to_owned(),
         (excess, true) => format!(
-            "about {} of keys with a lifetime will be evicted",
+            "at least {} of keys with a lifetime will be evicted",
             bytes(excess)
         ),
-        (excess, false) => format!("about {} will be evicted", bytes(excess)),
+        (excess, false) => format!("at least {} will be evicted", bytes(excess)),
     };
     let reason = if flag(cache, "would_refuse") {
         ". Its permanent keys alone fill its size, so it will refuse writes"

@@ -107,10 +107,8 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
     assert_eq!(queue("idle")["waiting"], 3);
     assert!((100..900).contains(&queue("jobs")["commands"].as_u64().unwrap()));
     let table = commands.run(0, "top -o table").0;
-    assert!(
-        table.contains("COMMANDS  LENGTH  OLDEST  WAITING"),
-        "{table}"
-    );
+    let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(words.contains("COMMANDS LENGTH OLDEST WAITING"), "{table}");
     commands.refuses(
         0,
         "strong remove redis/0/ --dry-run",

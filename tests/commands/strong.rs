@@ -61,10 +61,7 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
     eventually(TIME, "the verdict names the strong keys", || {
         commands.run(0, "status").0.contains("shard_unavailable")
     });
-    let rescue = format!(
-        "export --quorum 1 --timeout 2 --endpoints {}",
-        cluster.nodes[0].client
-    );
+    let rescue = format!("export --quorum 1 --endpoints {}", cluster.nodes[0].client);
     commands.refuses(4, &rescue, "quorate backup DIR --without");
     commands.refuses(
         1,

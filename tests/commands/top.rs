@@ -127,7 +127,7 @@ fn a_slow_request_names_its_key_and_the_node_that_it_waited_for_and_the_log_does
         "{slow}"
     );
     let part = |name: &str| slow["waits"][format!("{name}_us")].as_u64().unwrap();
-    let sum: u64 = ["admission", "lock", "deciding_owner", "replicas"]
+    let sum: u64 = ["admission", "deciding_owner", "replicas"]
         .map(part)
         .iter()
         .sum();

@@ -7,6 +7,7 @@ mod advice;
 mod clocks;
 mod manual;
 mod moving_in;
+mod old_backups;
 mod porcupine;
 mod redis;
 mod secrets;

@@ -87,17 +87,18 @@ fn the_loss_of_a_node_closes_the_subscribers_that_may_have_missed_its_messages()
 
 #[test]
 #[ignore = "make test"]
-fn subscribers_stay_when_another_node_stops_in_good_order_and_returns() {
+fn subscribers_stay_when_a_follower_stops_in_good_order_and_returns() {
     let (mut cluster, addresses) = start_cluster(3, &[]);
+    let other = 1 + usize::from(cluster.wait_for_three_voters() == 1);
     let mut stays = subscriber(&addresses[0], &["SUBSCRIBE", "news"]);
-    assert_eq!(talk(&addresses[2], "publish news before"), ":1|");
-    assert_eq!(cluster.nodes[2].stop().code(), Some(0));
+    assert_eq!(talk(&addresses[other], "publish news before"), ":1|");
+    assert_eq!(cluster.nodes[other].stop().code(), Some(0));
     cluster.spawn_dead();
     cluster.wait_ready();
     eventually(SOON, "the node knows the subscriber again", || {
-        talk(&addresses[2], "pubsub numsub news").ends_with(":1|")
+        talk(&addresses[other], "pubsub numsub news").ends_with(":1|")
     });
-    assert_eq!(talk(&addresses[2], "publish news after"), ":1|");
+    assert_eq!(talk(&addresses[other], "publish news after"), ":1|");
     for expected in ["before", "after"] {
         assert_eq!(stays.receive().items[2].string(), Some(expected.as_bytes()));
     }

@@ -126,7 +126,7 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
         .filter(|line| line.contains(r#"command":"eval""#)))
     .collect();
     let is_complete =
-        |line: &str| line.contains("several keys") && line.contains(r#""client.ip":"127."#);
+        |line: &str| line.contains("cannot be atomic") && line.contains(r#""client.ip":"127."#);
     assert!(matches!(lines[..], [line] if is_complete(line)), "{log}");
 }
 

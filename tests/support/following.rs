@@ -73,6 +73,13 @@ impl FollowedBackup {
         (out, said)
     }
 
+    /// Runs commands that `|` separates. Each must succeed.
+    pub fn run_all(&self, commands: &str) {
+        for words in commands.split('|') {
+            self.run(0, words);
+        }
+    }
+
     /// Runs a command that must fail with this code and this text.
     #[track_caller]
     pub fn refuses(&self, code: i32, words: &str, text: &str) {

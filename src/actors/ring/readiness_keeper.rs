@@ -59,10 +59,10 @@ impl ReadinessKeeper {
 
     fn update(&mut self) {
         self.renew_clocks();
-        let now = match self.readiness() {
-            Readiness::Ready if self.awaits_time() => Readiness::Pending,
-            other => other,
-        };
+        let mut now = self.readiness();
+        if now == Readiness::Ready && self.awaits_time() {
+            now = Readiness::Pending;
+        }
         let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
         if self.readiness.send_if_modified(replace) {
             info!(self.node.log, "readiness changed";

@@ -10,6 +10,7 @@ mod figures;
 pub mod forwarder;
 mod founding;
 pub mod handle;
+mod history;
 pub mod job_runner;
 mod keeper;
 pub mod links;

@@ -28,6 +28,7 @@ use tokio::time::sleep;
 
 use super::entries::{EntryId, EntryParts, RaftTypes, RaftVote, unpack};
 use super::feed::EntryFeed;
+use super::history::KnownHistory;
 use super::links::REDIAL_PAUSE;
 use super::report::ReplicaFloor;
 use crate::actors::peers::duplex::Duplex;
@@ -127,10 +128,17 @@ fn encode_append(call: &AppendCall) -> Vec<Bytes> {
     std::iter::once(head).chain(bodies).collect()
 }
 
+/// A leader continues a history that this replica's rows are no part of.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct HistoryDiffers;
+
 /// The called end of the links of other replicas.
 pub(super) struct RaftCallee {
     pub(super) raft: ShardRaft,
     pub(super) replica: Recipient<EntriesAreCut>,
+    pub(super) on_difference: Recipient<HistoryDiffers>,
+    pub(super) history: KnownHistory,
     /// Calls wait until it is true.
     pub(super) is_trusted: watch::Receiver<bool>,
 }
@@ -173,6 +181,13 @@ async fn answer(callee: &RaftCallee, mut message: Bytes) -> Option<Bytes> {
                 leader_commit: committed,
                 entries: entries.collect::<Option<_>>()?,
             };
+            let log = after
+                .into_iter()
+                .chain(call.entries.iter().map(|it| it.log_id));
+            if callee.history.excludes(vote, log) {
+                callee.on_difference.do_send(HistoryDiffers);
+                return None;
+            }
             encoded(&AppendAnswer::of(raft.append_entries(call).await.ok()?))
         }
         RaftCall::PreVote(call) => encoded(&raft.pre_vote(call).await.ok()?),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use actix_service::fn_service;
 use tokio::io::AsyncWriteExt;
 
-use super::pipeline::{CommandPipeline, NodeCommand, RunAlone, RunOnShard};
+use super::pipeline::{CommandPipeline, LoneCommand, RunAlone, RunOnShard};
 use super::session::RespSession;
 use super::socket::RespConnection;
 use crate::actors::requests::handle::NodeHandle;
@@ -141,7 +141,7 @@ fn shard_runner(own: Rc<Database>, client: Arc<RespClient>) -> RunOnShard {
 
 /// Runs a command for the node, counts it, and notes it if it is slow.
 fn runner(own: Rc<Database>, client: Arc<RespClient>) -> RunAlone {
-    Rc::new(move |command: NodeCommand| {
+    Rc::new(move |command: LoneCommand| {
         let database = Database {
             number: command.database,
             caller: command.caller,

@@ -28,10 +28,10 @@ use crate::resp::shard::ShardWork;
 const KEPT_COMMANDS: usize = 64;
 
 /// Runs a command for the node.
-pub(super) type RunAlone = Rc<dyn Fn(NodeCommand) -> LocalBoxFuture<'static, RespReply>>;
+pub(super) type RunAlone = Rc<dyn Fn(LoneCommand) -> LocalBoxFuture<'static, RespReply>>;
 
 /// A command that the node answers, with the state that its connection had when it arrived.
-pub(super) struct NodeCommand {
+pub(super) struct LoneCommand {
     pub(super) sent: SentCommand,
     pub(super) database: u8,
     pub(super) caller: Option<Arc<Caller>>,
@@ -41,7 +41,7 @@ pub(super) struct NodeCommand {
 /// What has to run before a command can be answered.
 pub(super) enum CommandWork {
     Nothing,
-    Alone(NodeCommand),
+    Alone(LoneCommand),
     OnKeys(ShardWork),
 }
 
@@ -67,7 +67,7 @@ struct Unanswered {
 
 /// The command that runs alone. No further command is accepted until it has ended.
 enum Exclusive {
-    Waiting(NodeCommand),
+    Waiting(LoneCommand),
     Running(LocalBoxFuture<'static, RespReply>),
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use self::login::RespLogin;
 use self::transaction::{Transaction, discarded};
-use super::pipeline::{CommandWork, NodeCommand, PlannedReply};
+use super::pipeline::{CommandWork, LoneCommand, PlannedReply};
 use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
 use crate::commands::arguments::{Parsed, fixed, is};
@@ -182,7 +182,7 @@ impl RespSession {
                 (CommandWork::OnKeys(work), PlannedReply::Result)
             }
             _ => {
-                let command = NodeCommand {
+                let command = LoneCommand {
                     sent: (command, args),
                     database: self.database,
                     caller: self.caller().cloned(),

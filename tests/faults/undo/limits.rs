@@ -2,14 +2,12 @@
 
 use std::thread;
 
-use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{every_kind, names, set, undo_after};
 use crate::support::Cluster;
 use crate::support::following::FollowedBackup;
 use crate::support::sites::two_sites;
-use crate::support::tools::{release, this_build};
 
 /// The records of `every_kind`, plus a sorted set, a counter that expires, and records whose values are equal or of
 /// different types.
@@ -26,12 +24,6 @@ fn all_kinds(prefix: &str, n: u64) -> Vec<Value> {
     lines
 }
 
-fn typed(backup: &FollowedBackup, commands: &str) {
-    for words in commands.split('|') {
-        backup.run(0, words);
-    }
-}
-
 #[test]
 #[ignore = "make test"]
 fn two_sites_that_undo_or_import_the_same_keys_end_with_the_old_values() {
@@ -46,7 +38,7 @@ fn two_sites_that_undo_or_import_the_same_keys_end_with_the_old_values() {
     }
     eu.wait_for(&us);
     for backup in [&near, &far] {
-        typed(backup, "backup monday|export --file all");
+        backup.run_all("backup monday|export --file all");
     }
     let (before, _) = near.export("");
     let undo = "undo monday --all -y";
@@ -80,7 +72,7 @@ fn undos_and_imports_at_once_in_one_cluster_end_with_the_old_values() {
     let backup = FollowedBackup::of(&cluster);
     let lines = (0..20).flat_map(|n| all_kinds(&format!("{n}-"), 5));
     set(&cluster, &backup, &lines.collect::<Vec<_>>());
-    typed(&backup, "backup monday|export --file all");
+    backup.run_all("backup monday|export --file all");
     let (before, _) = backup.export("");
     backup.run(0, "delete --prefix u/ -y");
     let commands = [
@@ -110,11 +102,8 @@ fn keys_go_back_with_their_own_lifetimes_under_expiry_rules() {
     let backup = FollowedBackup::of(&cluster);
     let kinds = |n| [all_kinds("default", n), all_kinds("max", n)].concat();
     set(&cluster, &backup, &kinds(1));
-    typed(&backup, "backup monday|export --file all");
-    typed(
-        &backup,
-        "expiry set u/default --default 1h|expiry set u/max --max 1h",
-    );
+    backup.run_all("backup monday|export --file all");
+    backup.run_all("expiry set u/default --default 1h|expiry set u/max --max 1h");
     let (before, _) = backup.export("");
     let exact = "import all --existing replace --ignore-expiry-rules";
     for (is_gone, words) in [
@@ -131,62 +120,9 @@ fn keys_go_back_with_their_own_lifetimes_under_expiry_rules() {
         backup.run(0, words);
         assert_eq!(backup.export("").0, before, "{words}");
     }
-    typed(
-        &backup,
-        "delete --prefix u/ -y|backup empty|import all --ignore-expiry-rules",
-    );
-    typed(&backup, "undo empty --all -y --save saved|undo saved -y");
+    backup.run_all("delete --prefix u/ -y|backup empty|import all --ignore-expiry-rules");
+    backup.run_all("undo empty --all -y --save saved|undo saved -y");
     assert_eq!(backup.export("").0, before);
-}
-
-/// The rounds of 0.7.0 leave out the keys of caches.
-#[test]
-#[ignore = "make test-full"]
-fn a_restore_brings_back_no_outdated_key_of_a_cache() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    let mut backup = FollowedBackup::of(&cluster);
-    backup.program = release("0.7.0");
-    cluster.nodes[0].program = release("0.7.0");
-    cluster.spawn_all();
-    cluster.wait_ready();
-    typed(
-        &backup,
-        "cache set page: --size 1GiB|cache set was: --size 1GiB",
-    );
-    typed(
-        &backup,
-        "create page:changed 1|create page:deleted 1|create was:old 1|create kept 1",
-    );
-    let mut follower = backup.follow("");
-    typed(
-        &backup,
-        "put page:changed 2 -c latest|delete page:deleted|delete was:old",
-    );
-    typed(&backup, "put kept 2 -c latest");
-    backup.caught_up();
-    // The first round after a cache rule is removed still builds on the base that was taken while the rule applied.
-    follower.signal(Signal::STOP);
-    typed(&backup, "cache remove was:|create was:new 1");
-    follower.signal(Signal::CONT);
-    follower.has_said("is complete", 2);
-    backup.caught_up();
-    drop(follower);
-    let newer = backup.dir.join(backup.status()["base"].as_str().unwrap());
-    std::fs::remove_dir_all(newer).unwrap();
-
-    cluster.kill_all();
-    backup.program = this_build();
-    cluster.nodes[0].program = this_build();
-    let data = cluster.nodes[0].data.clone();
-    std::fs::remove_dir_all(&data).unwrap();
-    let restore = format!("restore DIR --data-dir {}", data.display());
-    // It exits with 1 because of the base that was removed.
-    backup.refuses(1, &restore, "the cache \"page:\" was not followed");
-    cluster.spawn_all();
-    cluster.wait_ready();
-    let keys = backup.export("").0.into_iter();
-    let keys = keys.map(|(key, line)| (key, line["value"][0].clone()));
-    assert_eq!(keys.collect::<Value>(), json!({"kept": 2, "was:new": 1}));
 }
 
 #[test]
@@ -226,8 +162,8 @@ fn a_key_whose_copy_was_outdated_stays_unless_it_is_gone() {
 fn the_question_counts_deletes_apart_and_later_writes_can_be_kept() {
     let cluster = Cluster::start(1);
     let backup = FollowedBackup::of(&cluster);
-    typed(&backup, "create gone 1|create changed 1|backup monday");
-    typed(&backup, "delete gone|put changed 2 -c latest|create new 2");
+    backup.run_all("create gone 1|create changed 1|backup monday");
+    backup.run_all("delete gone|put changed 2 -c latest|create new 2");
     let (preview, _) = backup.run(0, "undo monday --all --dry-run");
     assert!(preview.contains("add --only-missing"), "{preview}");
     let (preview, _) = backup.run(0, "undo monday --all --only-missing -y");

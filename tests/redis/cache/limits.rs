@@ -122,7 +122,7 @@ fn a_rule_says_first_what_it_takes_and_needs_a_yes_for_the_databases_10_to_15() 
     // The forecast is an estimate until all members reach each other.
     eventually(SOON, "the forecast names the hash", || {
         let said = run(node, "cache set redis/0/ --size 100KiB --dry-run").1;
-        said.contains("with 117.") && said.contains(": about 117.")
+        said.contains("with 117.") && said.contains(": at least 17.")
     });
     let said = run(node, "cache set redis/0/ --size 100KiB").1;
     assert!(said.contains("will be evicted"), "{said}");

@@ -327,6 +327,33 @@ fn p20_a_replica_whose_disk_is_lost_or_rolled_back_is_rebuilt_under_a_new_id() {
     });
 }
 
+#[test]
+fn p20_a_replica_from_a_later_snapshot_than_the_majority_keeps_nothing_of_its_own_history() {
+    for_seeds(1..=1, |world| async move {
+        let mut story = MemberStory::with(world, 3, 0).await;
+        story.fill(0, 1).await;
+        let disks = [0, 1].map(|node| story.world.hosts.of(&name(node)).disk.clone());
+        let ages = disks.each_ref().map(|disk| disk.state().age());
+        story.fill(0, 2).await;
+        // Its rows get that round with the next checkpoint.
+        sleep(25 * SECOND).await;
+        for node in 0..3 {
+            story.cluster.kill(node).unwrap();
+        }
+        for (node, (disk, age)) in disks.iter().zip(ages).enumerate() {
+            disk.state().restore(age, true);
+            story.cluster.start_node(node).unwrap();
+        }
+        sleep(10 * SECOND).await;
+        story.fill(0, 3).await;
+        story.cluster.start_node(2).unwrap();
+        sleep(20 * SECOND).await;
+        story.settle(2, &[0, 1, 2]).await;
+        story.make_leader(2, [0, 1, 2]).await;
+        story.has_round(2, 3).await;
+    });
+}
+
 /// Each seed interrupts the copies at other moments: by a kill, by a loss of power, or at the source.
 #[test]
 fn p20_a_replica_behind_the_log_copies_the_rows_through_any_interruption() {

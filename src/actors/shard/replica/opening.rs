@@ -5,13 +5,14 @@ use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use openraft::{Config, LogIdOptionExt, SnapshotPolicy};
+use openraft::{Config, LogIdOptionExt, RaftLogReader, SnapshotPolicy};
 use slog::warn;
 use tokio::sync::{oneshot, watch};
 
 use super::{ELECTION, HEARTBEAT, LEASE, ReplicaParts};
 use crate::actors::shard::entries::{LogPlace, StoredRowsState, decode_place, membership_of};
 use crate::actors::shard::feed::{EntryFeed, FeedMarks};
+use crate::actors::shard::history::KnownHistory;
 use crate::actors::shard::links::{LinkPurpose, RaftGreeting};
 use crate::actors::shard::messages::ShardEvent;
 use crate::actors::shard::network::{ShardNetwork, ShardRaft, VoterDial};
@@ -34,6 +35,7 @@ pub(super) enum RunEnd {
 pub(super) struct ReplicaRun {
     pub(super) raft: ShardRaft,
     pub(super) marks: FeedMarks,
+    pub(super) history: KnownHistory,
     pub(super) network: ShardNetwork,
     /// A change closes the links of other replicas. Their first call would otherwise fail, and that may be a vote.
     pub(super) open_links: watch::Sender<()>,
@@ -185,6 +187,10 @@ impl ReplicaParts {
         if begins && roster.generation > 0 {
             self.store.impose(membership_of(&roster)?).await?;
         }
+        let history = KnownHistory {
+            vote: self.store.clone().read_vote().await?,
+            checkpoint: checkpoint.last_log_id,
+        };
         let feed = EntryFeed::new(self.executor.clone(), checkpoint, self.store.clone());
         let marks = feed.marks();
         let network = ShardNetwork::new(self.voter_dial(&roster), self.floors.clone());
@@ -197,6 +203,7 @@ impl ReplicaParts {
         Ok(ReplicaRun {
             raft,
             marks,
+            history,
             network,
             open_links: watch::Sender::default(),
             roster,

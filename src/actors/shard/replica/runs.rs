@@ -9,7 +9,7 @@ use super::{ReviewRole, ShardReplica};
 use crate::actors::peers::duplex::AcceptedDuplex;
 use crate::actors::shard::entries::StoredRowsState;
 use crate::actors::shard::links::RaftGreeting;
-use crate::actors::shard::network::{RaftCallee, answer_calls};
+use crate::actors::shard::network::{HistoryDiffers, RaftCallee, answer_calls};
 
 /// After its start, a replica waits for so many ticks for the links of the other voters, which would show a rollback.
 const DOUBT_TICKS: usize = 8;
@@ -128,6 +128,8 @@ impl Handler<AnswerVoter> for ShardReplica {
         let callee = RaftCallee {
             raft: self.run.raft.clone(),
             replica: ctx.address().recipient(),
+            on_difference: ctx.address().recipient(),
+            history: self.run.history,
             is_trusted: self.is_trusted.subscribe(),
         };
         if let Some(duplex) = (link.duplex)() {
@@ -139,6 +141,18 @@ impl Handler<AnswerVoter> for ShardReplica {
                     () = answer_calls(callee, duplex) => {}
                 }
             });
+        }
+    }
+}
+
+impl Handler<HistoryDiffers> for ShardReplica {
+    type Result = ();
+
+    fn handle(&mut self, _: HistoryDiffers, ctx: &mut Context<Self>) {
+        if !self.is_ending {
+            warn!(self.parts.logger, "the shard goes on from an earlier state than this node's, so its replica is rebuilt";
+               "event.action" => "replica-rolled-back");
+            self.end_run(RunEnd::RolledBack, ctx);
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Which engine holds shared keys, through changes of rules, homes and sites.
+
 use super::*;
 use crate::dynamo::fixture::{id, ring};
 use crate::dynamo::ring::{Change, Level, PlanError, plan};
