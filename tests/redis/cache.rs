@@ -120,7 +120,7 @@ fn p2_a_cache_keeps_its_size_and_its_hot_keys_beside_keys_that_must_stay() {
     run(node, "cache set redis/0/tag: --size 64KiB --only-expiring");
     let said = run(node, "cache set redis/ --size 1MiB --dry-run").1;
     assert!(
-        said.contains("covers 2000 keys with 1.9 MiB: about 9"),
+        said.contains("covers 2000 keys with 1.9 MiB: at least 9"),
         "{said}"
     );
     assert_eq!(found(&mut client, "page:", 0..2000).len(), 2000);
@@ -365,7 +365,7 @@ fn a_rule_is_checked_listed_and_removed_and_the_removal_of_an_exception_says_wha
     set(&mut RedisConnection::to(&addresses[0]), "lock:", 0..30, "k");
     let said = run(node, "cache remove redis/0/lock: --dry-run").1;
     assert!(
-        said.contains("\"redis/\" covers 30 keys") && said.contains("about 19."),
+        said.contains("\"redis/\" covers 30 keys") && said.contains("at least 19."),
         "{said}"
     );
     assert_eq!(

@@ -72,6 +72,8 @@ pub struct Node {
     /// The words that precede the program on its command line.
     pub before: Vec<String>,
     log: PathBuf,
+    /// Whether its log has lines of an earlier release, whose fields may be gone.
+    has_run_release: bool,
     child: Option<Child>,
 }
 
@@ -227,7 +229,7 @@ impl Drop for Cluster {
         if thread::panicking() {
             return;
         }
-        for node in &self.nodes {
+        for node in self.nodes.iter().filter(|it| !it.has_run_release) {
             let text = node.log_text();
             // Skip plain text, which comes from the system or from a node that cannot start.
             for line in text.lines().filter(|line| line.starts_with('{')) {
@@ -251,6 +253,7 @@ impl Node {
             program: this_build(),
             before: Vec::new(),
             log: dir.join(format!("{name}.log")),
+            has_run_release: false,
             child: None,
         }
     }
@@ -315,6 +318,7 @@ impl Node {
         // Otherwise the first line of this run would continue a line that a kill has cut off.
         let whole = u64::try_from(lines::whole(&self.log).len()).expect("a length");
         log.set_len(whole).expect("a log file");
+        self.has_run_release |= self.program != this_build();
         let mut command = self.command();
         command.stdin(Stdio::null());
         command

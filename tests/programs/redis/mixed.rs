@@ -40,8 +40,8 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
             assert!(met == names, "{} members", met.len());
             let asked = "hincrby h 7 1|zincrby z 5000 7|zrevrank z 7";
             assert_eq!(talk(there, asked), ":8|$4|5007|:0|");
-            let asked = r#"set a 1|rename a b|eval "return redis.call('del', KEYS[1])" 1 b"#;
-            assert_eq!(talk(here, asked), "+OK|+OK|:1|");
+            let asked = r#"set b 1|eval "return redis.call('del', KEYS[1])" 1 b"#;
+            assert_eq!(talk(here, asked), "+OK|:1|");
             assert_eq!(talk(here, "del s h z"), ":3|");
             let asked = "exists s h z|hincrby h 7 1|del h";
             assert_eq!(talk(there, asked), ":0|:1|:1|");

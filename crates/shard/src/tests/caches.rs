@@ -133,7 +133,7 @@ fn p2_a_leader_with_an_older_ring_brings_no_removed_rule_back() {
     shard.elect(1, 0);
     shard.fill("k", 0..50, "");
     assert_eq!(shard.held("").0, 50);
-    assert_eq!(stored_kinds(&mut shard, 2), "CPackm");
+    assert_eq!(stored_kinds(&mut shard, 2), "CPacekm");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn the_databases_of_a_rule_share_its_size_and_a_flush_frees_its_part() {
     shard.fill("k", 0..200, "");
     assert_eq!(in_second(&mut shard, "DBSIZE"), ":0");
     shard.run("FLUSHALL");
-    assert_eq!(stored_kinds(&mut shard, 1), "Cacm");
+    assert_eq!(stored_kinds(&mut shard, 1), "Cacem");
 }
 
 #[test]

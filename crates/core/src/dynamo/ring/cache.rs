@@ -225,7 +225,7 @@ mod tests {
         let names = (0..MAX_CACHE_RULES)
             .map(|n| n.to_string())
             .collect::<Vec<_>>();
-        let full = with_rules(&names.iter().map(|it| (&**it, Some(1))).collect::<Vec<_>>());
+        let full = with_rules(&names.iter().map(|it| (&**it, None)).collect::<Vec<_>>());
         assert_eq!(
             plan(Some(&full), &change),
             Err(PlanError::TooManyCacheRules)

@@ -58,7 +58,7 @@ fn a_prefix_without_a_rule_is_listed_only_while_it_changes_by_itself() {
         (Change::Unstrong("a/".into()), "a/ ending"),
         (Change::SettleStrong, ""),
     ];
-    let mut ring = ring(&["a"]);
+    let mut ring = ring(&["a"]).at_level(crate::dynamo::ring::Level::Strong);
     for (change, expected) in steps {
         ring = plan(Some(&ring), &change).unwrap();
         let all = StrongPrefix::all(&ring);

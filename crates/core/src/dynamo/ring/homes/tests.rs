@@ -1,11 +1,15 @@
-//! The rules for strong keys that sites share: their homes, their lists and their generations.
+//! The rules for strong keys that sites share before their upgrade: their homes, their lists and their generations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
-use crate::dynamo::fixture::{id, ring};
-use crate::dynamo::ring::{CacheRule, Change, plan};
+use crate::dynamo::fixture::{self, id};
+use crate::dynamo::ring::{CacheRule, Change, Level, plan};
 use crate::dynamo::sites::{Fence, Invitation, SharedPrefixes, SiteChange, SiteStage};
+
+fn ring(names: &[&str]) -> Ring {
+    fixture::ring(names).at_level(Level::Strong)
+}
 
 fn linking(ring: &Ring) -> &Linking {
     ring.membership.linking.as_ref().unwrap()
