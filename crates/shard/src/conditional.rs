@@ -13,7 +13,7 @@ use quorate_core::executor::{ContentPart, OpenKey, Outcome};
 use quorate_core::limits::{ENTRIES_BYTES, ENTRIES_MAX};
 use quorate_core::wire::state::decode_context;
 
-use crate::effect::ShardEffect;
+use crate::effect::{KeyEffect, ShardEffect, encoded};
 use crate::keyed_writes::IdempotentWrite;
 use crate::request::{RequestReach, RequestStop, RunningRequest};
 use crate::versioned::{
@@ -168,7 +168,7 @@ impl RunningRequest {
         let ignores_clock = matches!(write.op, VersionedOp::Put { .. })
             && self.state.data.cache_part_of(&request.name).is_some();
         let mut asked = write.to_decide(request.shard, ignores_clock);
-        self.accept_ring_version(request, write, &mut asked);
+        self.accept_earlier_versions(request, write, &mut asked);
         let names = asked.op.change().into_iter().flat_map(ValueChange::names);
         let names = Vec::from_iter(names.cloned());
         let before = self.shown(request, Some(&names))?;
@@ -183,6 +183,9 @@ impl RunningRequest {
             self.notes.adds_data = true;
             self.note_growth(&request.name);
         }
+        if matches!(write.op, VersionedOp::Change(None)) && write.ttl_ms.is_some() {
+            self.keep_version(request);
+        }
         let ignored = self.rules.take_if(|_| write.ignores_rules);
         if apply(&mut self.key(request.name.clone()), write, &asked.op).is_err() {
             self.stop(RequestStop::LongString);
@@ -196,8 +199,19 @@ impl RunningRequest {
         self.done(request, writes, wraps(asked.op.body(), &state))
     }
 
-    /// Lets the `ETag` and the clocks that a key had on the ring stand for its present version, if it has not changed since.
-    fn accept_ring_version(
+    /// Prepares a renewal, after which the key's `ETag` and clock must still match. The locks of the clients rely on that.
+    fn keep_version(&mut self, request: &VersionedRequest) {
+        let mut key = self.open(request.name.clone());
+        let mut record = self.state.data.former_record(&key.head).unwrap_or_default();
+        if key.head.value.is_some() && record.renewed_from.is_none() {
+            record.renewed_from = Some(key.head.version);
+            self.change(&mut key, KeyEffect::Former(encoded(&record)));
+        }
+    }
+
+    /// Lets the `ETag` and the clocks that a key had on the ring, or before its renewals, stand for its present version, if
+    /// its value has not changed since.
+    fn accept_earlier_versions(
         &mut self,
         request: &VersionedRequest,
         write: &VersionedWrite,
@@ -207,15 +221,18 @@ impl RunningRequest {
             return;
         }
         let head = self.open(request.name.clone()).head;
-        let Some(former) = self
-            .state
-            .data
-            .former_record(&head)
-            .and_then(|it| it.version)
-        else {
+        let Some(record) = self.state.data.former_record(&head) else {
             return;
         };
         let version = self.version_of(request);
+        if let Some(writes) = record.renewed_from {
+            let first = ShardVersion { writes, ..version };
+            asked.terms.condition.rename_tag(first.tag(), version.tag());
+            if write.covered >= Some(writes) {
+                asked.seen = version.context().into();
+            }
+        }
+        let Some(former) = record.version else { return };
         asked.terms.condition.rename_tag(former.tag, version.tag());
         let of_shard = write
             .covered

@@ -203,6 +203,7 @@ impl RunningRequest {
             draft.page.prefixes.push(record.slice_ref(prefix));
             return Ok(());
         }
+        self.notes.is_listing = true;
         let sampled = (key.head.root()).map(|root| self.sampled_bytes(key.name.database, root));
         let read = VersionedRequest::read(key.name.clone(), list.shard, &Wanted::Whole);
         let is_read = list.with_values || sampled.is_none_or(|bytes| bytes <= MEASURED_BYTES);
@@ -237,6 +238,7 @@ impl RunningRequest {
             is_copy,
             value: list.with_values.then(shown).flatten(),
         };
+        self.notes.is_listing = false;
         draft.shown_bytes += u64::from(list.with_values) * listed.bytes;
         draft.page.keys.push(listed);
         Ok(())

@@ -99,7 +99,11 @@ impl RunningRequest {
         }
         let conflicts = values.has_conflicts().then(|| values.clone());
         if version.is_some() || conflicts.is_some() {
-            let record = encoded(&FormerRecord { version, conflicts });
+            let record = encoded(&FormerRecord {
+                version,
+                conflicts,
+                renewed_from: None,
+            });
             self.change(key, KeyEffect::Former(record));
         }
     }

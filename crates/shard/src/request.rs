@@ -121,6 +121,7 @@ pub(crate) enum RequestReach {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct RequestNotes {
     /// The clock is read once, and only if a command needs it.
     now: OnceCell<Option<u64>>,
@@ -135,6 +136,8 @@ pub(crate) struct RequestNotes {
     pub(crate) growth: CacheGrowth,
     /// Whether the running command is a read, whose keys count as hits or misses.
     pub(crate) counts_lookups: bool,
+    /// Whether a list reads the key, which is no use of it.
+    pub(crate) is_listing: bool,
     /// The pop that its caller holds.
     pub(crate) pop: Option<u64>,
     pub(crate) messages: Vec<ShardMessage>,

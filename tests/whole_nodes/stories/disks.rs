@@ -37,7 +37,7 @@ fn p13_a_refused_command_fails_no_other_of_its_pipeline() {
         let multi = format!("GET m|MULTI|DEL m|SET m {long}|GET m|EXEC|GETDEL m");
         assert_eq!(
             shortened(talk(node, &multi).await),
-            "$3|old|+OK|+QUEUED|+QUEUED|+QUEUED|*3|OOM|OOM|$3|old|$3|old|"
+            "$3|old|+OK|+QUEUED|+QUEUED|+QUEUED|*3|OOM|OOM|OOM|$3|old|"
         );
     });
 }

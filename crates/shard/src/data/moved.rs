@@ -21,12 +21,14 @@ pub(crate) struct ServedKeys {
     pub(crate) table: KeyTable,
 }
 
-/// What a key keeps from the ring until its next write.
+/// What a key keeps of its past until its value changes.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FormerRecord {
     pub(crate) version: Option<RingVersion>,
     /// Its values, if Redis clients see less than all of them.
     pub(crate) conflicts: Option<MovedValues>,
+    /// Its version before its first renewal by HTTP.
+    pub(crate) renewed_from: Option<u64>,
 }
 
 impl ShardData {

@@ -23,7 +23,10 @@ impl RunningRequest {
     #[inline]
     pub(crate) fn note_use(&mut self, key: &LoadedKey) {
         let data = &mut self.state.data;
-        if data.cache_part_of(&key.name).is_some() && key.head.value.is_some() {
+        if data.cache_part_of(&key.name).is_some()
+            && key.head.value.is_some()
+            && !self.notes.is_listing
+        {
             (self.around.uses()).note(hash_of(&key.name), data.totals.writes);
         }
     }

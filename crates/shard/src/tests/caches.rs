@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_core::dynamo::fixture::{cache_rule, ring};
 use quorate_core::dynamo::ring::{CacheRule, Change, plan};
 
+use super::lists::{list_of, page};
 use super::replicas::{random_line, stored_kinds};
 use crate::fixture::{TestShard, command_in};
 use crate::*;
@@ -120,6 +121,20 @@ fn p2_exceptions_strong_keys_and_keys_outside_a_rule_stay() {
     let held = ["e", "s", "c"].map(|it| shard.held(it).0);
     assert!(matches!(held, [50, 50, 19 | 20]), "{held:?}");
     assert_eq!(shard.read("c", 31..50), 19);
+}
+
+#[test]
+fn a_list_is_no_use_of_its_keys() {
+    let mut shard = TestShard::new();
+    shard.under(&sized("redis/0/", 10_000));
+    shard.fill("c", 0..70, "");
+    shard.fill("h", 0..30, "");
+    shard.fill("x", 0..1, "");
+    shard.rest();
+    assert!(page(&mut shard, &list_of("redis/0/c", "", 100)).keys.len() > 50);
+    shard.fill("n", 0..40, "");
+    shard.rest();
+    assert_eq!(shard.held("h").0, 30);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use quorate_core::dynamo::shard_scope::split_prefix;
 use crate::fixture::{START, TestShard, command_in};
 use crate::*;
 
-fn list_of(prefix: &'static str, delimiter: &'static str, limit: usize) -> ShardList {
+pub(super) fn list_of(prefix: &'static str, delimiter: &'static str, limit: usize) -> ShardList {
     let range = KeyRange {
         prefix: prefix.into(),
         base: prefix.len(),
@@ -32,7 +32,7 @@ fn list_of(prefix: &'static str, delimiter: &'static str, limit: usize) -> Shard
     }
 }
 
-fn page(shard: &mut TestShard, list: &ShardList) -> ShardPage {
+pub(super) fn page(shard: &mut TestShard, list: &ShardList) -> ShardPage {
     let ticket = shard.request(0, ShardRequest::List(list.clone().into()));
     // Without the time, a list is postponed.
     if shard.world.is_time_unknown.get() {

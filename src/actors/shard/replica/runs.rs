@@ -151,7 +151,7 @@ impl Handler<HistoryDiffers> for ShardReplica {
     fn handle(&mut self, _: HistoryDiffers, ctx: &mut Context<Self>) {
         if !self.is_ending {
             warn!(self.parts.logger, "the shard goes on from an earlier state than this node's, so its replica is rebuilt";
-               "event.action" => "replica-rolled-back");
+                "event.action" => "replica-rolled-back");
             self.end_run(RunEnd::RolledBack, ctx);
         }
     }

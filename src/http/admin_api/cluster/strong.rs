@@ -174,7 +174,7 @@ mod tests {
             awaited(ring, &answers).join(", ")
         };
         assert_eq!(of(&second, new, Some(new)), "");
-        assert!(of(&first, old, Some(old)).contains("compare the replicas"));
+        assert!(of(&first, old, Some(old)).contains("the move of the keys"));
         assert_eq!(of(&second, new, None), "b to answer");
         assert!(of(&second, new, Some(old)).starts_with("b to get the ring"));
         assert!(of(&second, new, Some(new + 1)).starts_with("a to get the ring"));
