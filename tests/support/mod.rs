@@ -25,6 +25,7 @@ pub mod http;
 pub mod keys;
 pub mod lines;
 pub mod load;
+mod log_check;
 pub mod manual;
 pub mod membership;
 pub mod netns;
@@ -220,23 +221,6 @@ impl Cluster {
 
     pub fn spawn_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::spawn);
-    }
-}
-
-/// Makes every test check the logs too: each line of each node must be valid for a log store.
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            return;
-        }
-        for node in self.nodes.iter().filter(|it| !it.has_run_release) {
-            let text = node.log_text();
-            // Skip plain text, which comes from the system or from a node that cannot start.
-            for line in text.lines().filter(|line| line.starts_with('{')) {
-                let faults = lines::Line::parse(line).map(|line| line.faults());
-                assert_eq!(faults, Ok(Vec::new()), "{}: {line}", node.name);
-            }
-        }
     }
 }
 

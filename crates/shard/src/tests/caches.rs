@@ -131,7 +131,8 @@ fn a_list_is_no_use_of_its_keys() {
     shard.fill("h", 0..30, "");
     shard.fill("x", 0..1, "");
     shard.rest();
-    assert!(page(&mut shard, &list_of("redis/0/c", "", 100)).keys.len() > 50);
+    let listed = page(&mut shard, &list_of("redis/0/c", "", 100)).unwrap();
+    assert!(listed.keys.len() > 50);
     shard.fill("n", 0..40, "");
     shard.rest();
     assert_eq!(shard.held("h").0, 30);
