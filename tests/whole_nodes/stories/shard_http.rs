@@ -154,8 +154,10 @@ async fn one_of_racing_writes_wins(nodes: &[HttpTalk], redis: &mut RedisTalk) {
     let map = http.expect("GET ~map", status(200)).await;
     let (unchanged, change) = (tagged("If-Match", &map), "PATCH ~map?ttl=none {}");
     http.expect_with(&unchanged, change, status(200)).await;
-    http.expect_with(&unchanged, change, status(412)).await;
+    http.expect_with(&unchanged, change, status(200)).await;
     assert_eq!(redis.number("TTL map").await, -1);
+    redis.say("HSET map later 1").await;
+    http.expect_with(&unchanged, change, status(412)).await;
 }
 
 async fn a_repeated_write_is_applied_once(nodes: &[HttpTalk]) {
