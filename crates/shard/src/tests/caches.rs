@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::dynamo::fixture::{cache_rule, ring};
 use quorate_core::dynamo::ring::{CacheRule, Change, plan};
 
-use super::lists::{list_of, page};
+use super::lists::{list_of, listed};
 use super::replicas::{random_line, stored_kinds};
 use crate::fixture::{TestShard, command_in};
 use crate::*;
@@ -131,8 +131,7 @@ fn a_list_is_no_use_of_its_keys() {
     shard.fill("h", 0..30, "");
     shard.fill("x", 0..1, "");
     shard.rest();
-    let listed = page(&mut shard, &list_of("redis/0/c", "", 100)).unwrap();
-    assert!(listed.keys.len() > 50);
+    assert!(listed(&mut shard, list_of("redis/0/c", "", 100)).len() > 50);
     shard.fill("n", 0..40, "");
     shard.rest();
     assert_eq!(shard.held("h").0, 30);

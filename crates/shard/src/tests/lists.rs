@@ -32,7 +32,7 @@ pub(super) fn list_of(prefix: &'static str, delimiter: &'static str, limit: usiz
     }
 }
 
-pub(super) fn page(shard: &mut TestShard, list: &ShardList) -> ShardPage {
+fn page(shard: &mut TestShard, list: &ShardList) -> ShardPage {
     let ticket = shard.request(0, ShardRequest::List(list.clone().into()));
     // Without the time, a list is postponed.
     if shard.world.is_time_unknown.get() {
@@ -43,7 +43,7 @@ pub(super) fn page(shard: &mut TestShard, list: &ShardList) -> ShardPage {
 }
 
 /// The keys and prefixes of all pages.
-fn listed(shard: &mut TestShard, mut list: ShardList) -> Vec<Bytes> {
+pub(super) fn listed(shard: &mut TestShard, mut list: ShardList) -> Vec<Bytes> {
     let mut all = Vec::new();
     loop {
         let page = page(shard, &list).unwrap();
